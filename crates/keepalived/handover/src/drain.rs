@@ -1,7 +1,7 @@
-//! When one router's drain ends.
+//! Decides when a router's drain ends.
 //!
-//! Once a master has confirmed that it forwards, silence ends nothing: a master that has lost its rules installs them
-//! again with the next message, and one that has died leaves the addresses to this node.
+//! Once a master has confirmed that it forwards, silence does not end the drain: a master that has lost its rules
+//! installs them again with the next message, and one that has died leaves the addresses to this node.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use vrrp::Time;
 use crate::offer::Offer;
 use crate::{Progress, Timer};
 
-/// So long after the first confirmation, clients have followed the announcements and open no more connections here.
+/// This long after the first confirmation, clients have followed the announcements and open no more connections here.
 const SETTLING: Duration = Duration::from_millis(200);
-/// The most that the time between two surveys counts for. The rest was a pause of this node.
+/// The maximum time that is counted between two surveys. Anything longer was a pause of this node.
 const MAX_STEP: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Drain {
         self.switch != Switch::Settled
     }
 
-    /// Another node has the addresses, and `timeout` to confirm that it forwards.
+    /// Another node has the addresses, and must confirm within `timeout` that it forwards.
     pub(crate) fn succeeded(&mut self, timeout: Duration, now: Time) {
         self.switch = Switch::Unconfirmed { time_left: timeout, as_of: now };
     }
@@ -71,7 +71,7 @@ impl Drain {
         }
     }
 
-    /// A survey that started then has covered its addresses.
+    /// Handles a survey of its addresses that began at `started`.
     pub(crate) fn surveyed(&mut self, started: Time) {
         match &mut self.switch {
             Switch::Unconfirmed { time_left, as_of } => {

@@ -1,4 +1,4 @@
-//! What operators are told.
+//! The events that are reported to operators.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,14 +10,12 @@ use control::Severity;
 pub enum Event {
     /// The addresses have left, and their connections stay.
     DrainStarted {
-        /// The router's name.
         name: String,
         /// The time until the deadline.
         limit: Duration,
     },
     /// No connection of the drain is left.
     DrainEnded {
-        /// The router's name.
         name: String,
         /// How many had to be closed.
         closed: u64,
@@ -26,23 +24,18 @@ pub enum Event {
     },
     /// The addresses have left in a planned move, without a drain.
     NotDrained {
-        /// The router's name.
         name: String,
-        /// Why there was none.
+        /// Why there was no drain.
         obstacle: String,
     },
     /// Connections were closed without a drain.
     Closed {
-        /// The router's name.
         name: String,
-        /// How many.
+        /// The number of connections.
         count: u64,
     },
     /// A node that was draining has sent no message for longer than VRRP tolerates.
-    ForwardingEnded {
-        /// Its name.
-        node: String,
-    },
+    ForwardingEnded { node: String },
 }
 
 impl Event {

@@ -1,4 +1,4 @@
-//! Inputs, outputs, and the facts that the core reads.
+//! Inputs, outputs, and the host state that the core reads.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,7 +12,7 @@ use vrrp::{Cause, Engine, EventKind, RouterId, State, Time};
 
 use crate::Event;
 
-/// What the node knows without waiting.
+/// The node's state that can be read without blocking.
 pub trait Host {
     /// The virtual routers.
     fn engine(&self) -> &Engine;
@@ -22,10 +22,10 @@ pub trait Host {
     fn drain_deadline(&self, router: RouterId) -> Duration;
     /// The addresses in the router's configuration.
     fn configured_addresses(&self, router: RouterId) -> Vec<IpAddr>;
-    /// Those that the machine would no longer have without the router. None once they are removed.
+    /// The addresses that leave the machine with the router. Empty once they are removed.
     fn leaving_addresses(&self, router: RouterId) -> Vec<IpAddr>;
-    /// Those of them whose interface works. On another one no reset would arrive, and the connections survive if the
-    /// address is back soon.
+    /// The leaving addresses whose interface works. On other interfaces no reset would arrive, and the connections
+    /// survive if the address is back soon.
     fn resettable_addresses(&self, router: RouterId) -> Vec<IpAddr>;
     /// Whether the router has addresses on a virtual MAC.
     fn has_vmac(&self, router: RouterId) -> bool;
@@ -43,14 +43,14 @@ pub trait Host {
 pub enum Input<C> {
     /// `standfast handover`: moves the router's sync group, or changes the deadline of its drains.
     Handover {
-        /// Any member.
+        /// Any member of the sync group.
         router: RouterId,
         /// Replaces `drain_deadline`.
         deadline: Option<Duration>,
     },
     /// `standfast handover --dry-run` for a MASTER: makes the offers, and withdraws them when all nodes have responded.
     Preview {
-        /// Any member.
+        /// Any member of the sync group.
         router: RouterId,
         /// Replaces `drain_deadline`.
         deadline: Option<Duration>,
@@ -59,7 +59,7 @@ pub enum Input<C> {
     },
     /// `standfast handover --undo`: rejoins the election once the master's connections would be forwarded.
     Reclaim {
-        /// Any member.
+        /// Any member of the sync group.
         router: RouterId,
         /// Returned by [`Output::Reclaim`].
         client: C,
@@ -82,7 +82,6 @@ pub enum Input<C> {
     Holding,
     /// [`vrrp::Output::Withdraw`]
     Withdraw {
-        /// Whose addresses.
         router: RouterId,
         /// See [`has_successor`].
         is_followed: bool,
@@ -93,14 +92,12 @@ pub enum Input<C> {
     Surveyed(Result<Survey, String>),
     /// The result of [`Output::Close`].
     Closed {
-        /// That of the output.
         id: u64,
         /// How many connections were open.
         count: u64,
     },
     /// A message of another node.
     Message {
-        /// Its content.
         message: Message,
         /// Returned by [`Output::Forward`] or [`Output::Outdated`].
         client: C,
@@ -120,7 +117,7 @@ pub enum Input<C> {
         sequence: u64,
         /// Its response, or why there is none.
         result: Result<Acceptance, String>,
-        /// How far its probes have come, for each address of [`Kept::offered`].
+        /// The result of its probes, for each address of [`Kept::offered`].
         proofs: HashMap<IpAddr, Proof>,
     },
 }
@@ -134,7 +131,7 @@ pub enum Output<C> {
     Cancelled(Vec<RouterId>),
     /// Give [`vrrp::Input::Reclaim`] to the engine.
     Reclaim {
-        /// Any member.
+        /// Any member of the sync group.
         router: RouterId,
         /// The client that asked, and whether a handover was [cancelled](Self::Cancelled) for it.
         client: Option<(C, bool)>,
@@ -153,21 +150,19 @@ pub enum Output<C> {
     },
     /// The proxy may stop now.
     ReleaseProxy {
-        /// A router that depends on it is MASTER all the same.
+        /// A router that depends on the proxy is still MASTER.
         in_vain: bool,
     },
     /// Add the open connections, and reply.
     Preview {
-        /// That of the input.
         client: C,
-        /// Everything else.
+        /// The preview, without the open connections.
         preview: HandoverPreview,
         /// The addresses that would leave.
         addresses: Vec<IpAddr>,
     },
     /// Reset as many connections as a few milliseconds allow, before [`Self::Remove`] takes effect.
     Reset {
-        /// Whose.
         router: RouterId,
         /// Their local addresses.
         addresses: Vec<IpAddr>,
@@ -176,7 +171,7 @@ pub enum Output<C> {
     },
     /// Remove the router's addresses, routes and rules.
     Remove(RouterId),
-    /// Bring the kernel in line with this, before [`Self::Remove`] takes effect.
+    /// Apply this state to the kernel, before [`Self::Remove`] takes effect.
     Keep(Kept),
     /// Close both sides of all connections on these addresses, after [`Self::Remove`] has taken effect.
     Close {
@@ -185,13 +180,8 @@ pub enum Output<C> {
         /// Their local addresses.
         addresses: Vec<IpAddr>,
     },
-    /// This address is back: from now on, that [`Self::Close`] leaves its connections alone.
-    Spare {
-        /// That of the close.
-        id: u64,
-        /// One of its addresses.
-        address: IpAddr,
-    },
+    /// The node holds this address again, so the [`Self::Close`] with this id must skip its connections.
+    Spare { id: u64, address: IpAddr },
     /// Examine these addresses. No other address is leaving any more.
     Survey(Vec<Scope>),
     /// Add this node's name, and send it to all other nodes.
@@ -211,14 +201,13 @@ pub enum Output<C> {
     EndForwarding(u64),
     /// Store the arguments of [`Handover::resume`](crate::Handover::resume).
     Save(Option<SavedDrains>, Vec<String>),
-    /// Log it.
+    /// Log an event.
     Event(Event),
 }
 
 /// An address, and how its packets reach this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The virtual IP.
     pub ip: IpAddr,
     /// The interface on which forwarded packets arrive.
     pub ifindex: u32,
@@ -233,17 +222,17 @@ pub struct Endpoint {
 /// The kernel state for addresses that leave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// The addresses that another node may announce at any moment, or has.
+    /// The addresses that another node has announced, or may announce at any moment.
     pub offered: Vec<Endpoint>,
-    /// Those that this machine uses although they are on no interface, without neighbours learning of it.
+    /// The addresses that this machine still uses without an interface, hidden from its neighbours.
     pub drained: Vec<Endpoint>,
-    /// Those that have a successor. Frames for their VMAC are copies, from a switch that floods them.
+    /// The addresses that have a successor. Frames for their VMAC are copies from a switch that floods them.
     pub succeeded: Vec<Endpoint>,
     /// The routers whose addresses are about to leave, so that the kernel must not choose them as a source.
     pub deprecated: Vec<RouterId>,
 }
 
-/// How far a node's probes have come.
+/// How far a node's probes get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Proof {
     /// None has arrived.
@@ -260,7 +249,6 @@ pub enum Proof {
 pub struct Scope {
     /// The virtual IP.
     pub address: IpAddr,
-    /// Whose it is.
     pub router: RouterId,
     /// The proxies ask its HTTP clients to reconnect, and do not exit before the others have ended.
     pub is_leaving: bool,
@@ -285,7 +273,7 @@ pub struct Survey {
 /// What a survey has found on one address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Those of all programs and protocols.
+    /// The number of connections, of all programs and protocols.
     pub connections: u64,
     /// The TCP ports that have a listener or a connection.
     pub ports: Vec<u16>,
@@ -306,18 +294,17 @@ pub struct SavedDrains {
     pub drains: Vec<SavedDrain>,
 }
 
-/// One of them.
+/// The saved state of one drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedDrain {
     /// The router's name.
     pub instance: String,
     /// The addresses that it keeps.
     pub endpoints: Vec<Endpoint>,
-    /// Its times.
     pub progress: Progress,
 }
 
-/// The course of a drain.
+/// The times and the successor of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// When the addresses left.

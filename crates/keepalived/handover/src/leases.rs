@@ -1,4 +1,4 @@
-//! The side of the other nodes: for whom this one forwards packets, and for how long.
+//! Tracks the nodes for which this one forwards packets, and for how long.
 //!
 //! Every node of the group accepts an offer, whether or not it will be the master. Its rules only match packets that
 //! clients send to it, so they take effect exactly when it announces the address.
@@ -16,7 +16,7 @@ use crate::{Event, MAX_DEADLINE, Output, Timer};
 /// During a switch the rules need a list of this node's own connections that is at most a few seconds old.
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// By `Message::sender`.
+/// The leases by `Message::sender`.
 #[derive(Debug, Default)]
 pub(crate) struct Leases(BTreeMap<u64, Lease>);
 
@@ -24,7 +24,7 @@ pub(crate) struct Leases(BTreeMap<u64, Lease>);
 struct Lease {
     name: String,
     sequence: u64,
-    /// Then the rules are removed, and clients that send get resets.
+    /// When the rules are removed. Clients that send after that get resets.
     until: Time,
     /// The deadlines of the addresses that it drains.
     deadlines: HashMap<IpAddr, Time>,

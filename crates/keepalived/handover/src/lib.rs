@@ -46,8 +46,8 @@ use vrrp::{Engine, RouterId, Time};
 
 const MAX_DEADLINE: Duration = Duration::from_secs(control::drain::MAX_DEADLINE as u64);
 
-/// The longest silence between two nodes that a drain of this router outlasts: whatever VRRP outlasts, plus the time
-/// until the next message and the timeout of one that was sent into the gap.
+/// The longest silence between two nodes that a drain of this router tolerates: what VRRP tolerates, plus the time
+/// until the next message and the timeout of one that was sent during the silence.
 fn tolerated_silence(engine: &Engine, router: RouterId) -> Duration {
     Duration::from_secs(3) + engine.router(router).map_or(Duration::ZERO, |it| it.master_down)
 }
@@ -59,7 +59,7 @@ struct Timer {
 }
 
 impl Timer {
-    /// Whether `at` is still ahead. Then the next timeout is no later.
+    /// Whether `at` is in the future. If so, the next timeout is set to no later than `at`.
     fn waits_for(&mut self, at: Time) -> bool {
         if self.now < at {
             self.next = Some(self.next.map_or(at, |next| next.min(at)));

@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(2);
 /// How long an invitation outlasts the expected preemption, and an offer its last invitation.
 const INVITATION_MARGIN: Duration = Duration::from_millis(1500);
 /// How long addresses stay after a successor's first advert, which it sends before it has added them one by one: the
-/// least, the time for each address, and the most.
+/// minimum, the time per address, and the maximum.
 const LINGER: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(2), Duration::from_secs(1)];
 /// The longest wait for connections to be closed, without a drain and after one.
@@ -34,11 +34,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between surveys during a drain.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The same until the switch is complete. QUIC connections stall if they are not listed.
+/// The pause between surveys until the switch is complete. QUIC connections stall if they are not listed.
 const SWITCHING_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest drain of a daemon that stops. The unit's `TimeoutStopSec` allows for it.
 const DAEMON_STOP_LIMIT: Duration = Duration::from_secs(20);
-/// The same for a proxy that stops, which waits a little longer.
+/// The longest drain for a proxy that stops. The proxy waits a little longer.
 const PROXY_STOP_LIMIT: Duration = STOP_DRAIN_LIMIT.saturating_sub(Duration::from_secs(5));
 /// With long intervals, a successor takes longer than the proxy waits. The proxy is released just before: one that
 /// exits by itself has failed, and a restart would cost an election.
@@ -61,9 +61,9 @@ pub struct Handover<C> {
     surveys: Surveys,
     /// The addresses of each [`Output::Close`] that has no result yet, and the last id.
     closes: (BTreeMap<u64, Vec<IpAddr>>, u64),
-    /// The daemon stops: whether the addresses stay.
+    /// Set while the daemon stops: whether the addresses stay.
     stop: Option<bool>,
-    /// A proxy waits: the routers that depend on it, and until when it waits for their successors.
+    /// Set while a proxy waits: the routers that depend on it, and until when it waits for their successors.
     proxy: Option<(Vec<RouterId>, Time)>,
     /// The routers that only the proxy's stop has handed over, and that rejoin the election once it is down. Each has
     /// all its names since then, because the next process may start with the configuration before a reload.
@@ -79,7 +79,7 @@ pub struct Handover<C> {
 struct Move {
     name: String,
     phase: Phase,
-    /// What leaves the machine.
+    /// The addresses that leave the machine.
     addresses: Vec<IpAddr>,
     /// The result of the last survey.
     connections: Option<u64>,
@@ -113,7 +113,7 @@ enum Phase {
 enum After {
     /// The drain stays in place, so that peers learn of the close.
     Drain(Drain, DrainEnd, String),
-    /// The addresses stay for the same reason. A move that was not planned has no obstacle.
+    /// The addresses stay, so that peers learn of the close. An unplanned move has no obstacle.
     Lingering(Option<String>),
     /// The addresses are gone.
     Removal(Option<String>),
@@ -149,7 +149,7 @@ enum Goal<C> {
 
 #[derive(Debug, Default)]
 struct Surveys {
-    /// When the one that is running has started.
+    /// When the running survey started.
     running: Option<Time>,
     due: Option<Time>,
     /// The last message had offers or invitations, so the other nodes wait for another.
@@ -331,9 +331,9 @@ impl<C> Handover<C> {
             Input::Surveyed(result) => self.surveyed(result, host, mono),
             Input::Closed { id, count } => {
                 self.closes.0.remove(&id);
-                let is_it =
+                let is_match =
                     |it: &Move| matches!(it.phase, Phase::Closing { id: it, .. } if it == id);
-                if let Some((&router, _)) = self.moves.iter().find(|(_, it)| is_it(it)) {
+                if let Some((&router, _)) = self.moves.iter().find(|(_, it)| is_match(it)) {
                     self.finish(router, Some(count), host, now);
                 }
             }
@@ -386,7 +386,8 @@ impl<C> Handover<C> {
         }
     }
 
-    /// Whether connections are still served or being closed, or the other nodes think so. A role that stops waits for that.
+    /// Whether connections are still served or being closed, or the other nodes still assume so. A role that stops
+    /// waits until this is false.
     pub fn is_busy(&self) -> bool {
         self.surveys.owes_message || self.moves.values().any(Move::has_left)
     }
@@ -446,9 +447,9 @@ impl<C> Handover<C> {
 
     /// The index of the request that hands this router over.
     fn handover_of(&self, router: RouterId) -> Option<usize> {
-        let is_it =
+        let is_match =
             |it: &Request<C>| matches!(it.goal, Goal::Handover) && it.routers.contains(&router);
-        self.requests.iter().position(is_it)
+        self.requests.iter().position(is_match)
     }
 
     /// Cancels a handover that has not resigned yet. Returns whether there was one.
@@ -494,7 +495,7 @@ impl<C> Handover<C> {
 
     fn proxy_stops(&mut self, dependents: Vec<RouterId>, host: &dyn Host, now: Time) {
         let engine = host.engine();
-        // Before the first member of a sync group takes the others along.
+        // Collect these first, because the first member's handover includes its whole sync group.
         let is_new = |it: &&RouterId| is_serving(engine, **it) && self.handover_of(**it).is_none();
         for router in Vec::from_iter(dependents.iter().filter(is_new).copied()) {
             self.returning.insert(router, vec![name_of(engine, router)]);
@@ -511,8 +512,8 @@ impl<C> Handover<C> {
         self.proxy = Some((earlier.chain(dependents).collect(), now + PROXY_TIMEOUT));
     }
 
-    /// Asks the other nodes to forward the connections of a MASTER once it has moved, or notes why they cannot. What a
-    /// planned move has asked for does not change.
+    /// Asks the other nodes to forward the connections of a MASTER once it has moved, or records why they cannot. The
+    /// offer of a planned move is not replaced.
     fn offer(
         &mut self,
         router: RouterId,
@@ -679,7 +680,7 @@ impl<C> Handover<C> {
     fn advance_proxy(&mut self, host: &dyn Host, timer: &mut Timer) {
         let Some((dependents, until)) = &self.proxy else { return };
         let (engine, has_time) = (host.engine(), timer.waits_for(*until));
-        let needs_it = |router: &RouterId| match self.moves.get(router) {
+        let needs_proxy = |router: &RouterId| match self.moves.get(router) {
             Some(it @ Move { phase: Phase::Offered(_) | Phase::Grace { .. }, .. }) => it.is_planned,
             Some(Move { phase: Phase::Yielding(_), .. }) => has_time,
             Some(it) if it.is_lingering() => true,
@@ -687,9 +688,9 @@ impl<C> Handover<C> {
         };
         // A BACKUP may have become MASTER meanwhile, if the other node's proxy stops too.
         let in_vain = dependents.iter().any(|&it| engine.state(it) == Some(State::Master));
-        // An anycast drain may outlast the proxy's timeout too, which a MASTER that stays would pay for.
+        // An anycast drain may outlast the proxy's timeout, unless that would harm a router that is still MASTER.
         let is_announced = host.is_anycast_draining() && (has_time || !in_vain);
-        if !is_announced && !dependents.iter().any(needs_it) {
+        if !is_announced && !dependents.iter().any(needs_proxy) {
             self.proxy = None;
             self.outputs.push_back(Output::ReleaseProxy { in_vain });
         }
@@ -697,7 +698,7 @@ impl<C> Handover<C> {
 
     // ---- phases -----------------------------------------------------------------------------
 
-    /// Ends whatever concerns an address that a router holds.
+    /// Ends the closes and drains of addresses that a router holds again.
     fn holding(&mut self, host: &dyn Host, now: Now) {
         let engine = host.engine();
         self.outcomes.retain(|&router, _| engine.config(router).is_some());
@@ -721,7 +722,7 @@ impl<C> Handover<C> {
                 None => it.fail("a reload has removed the instance".to_owned(), now.mono),
             }
             if engine.holds(router) && !it.has_left() {
-                // A reload may have changed what leaves, and the nodes have proved nothing for that.
+                // A reload may have changed the leaving addresses, and the nodes' probes do not cover the new ones.
                 match (it.offer_mut(), host.endpoints(router)) {
                     (Some(offer), Ok(new)) if new != offer.endpoints => {
                         *offer = Offer::new(new, offer.limit);
@@ -786,9 +787,12 @@ impl<C> Handover<C> {
         it.phase = match obstacle {
             // With a VMAC both would respond from one MAC address, and switches would follow the last response.
             Some(obstacle) if is_followed && !is_exclusive && !host.has_vmac(router) => {
-                let [least, each, most] = LINGER;
+                let [min, per_address, max] = LINGER;
                 let count = host.configured_addresses(router).len() as u32;
-                Phase::Lingering { obstacle, until: now.mono + (least + each * count).min(most) }
+                Phase::Lingering {
+                    obstacle,
+                    until: now.mono + (min + per_address * count).min(max),
+                }
             }
             // The handover is cancelled if there is no successor, and then all connections continue.
             Some(obstacle) if is_yielding && self.stop.is_none() => {
@@ -811,7 +815,7 @@ impl<C> Handover<C> {
         self.moves.insert(router, it);
     }
 
-    /// The addresses go at once, or they would answer neighbour solicitations. Late packets are served anyway.
+    /// The addresses are removed at once, or they would answer neighbour solicitations. Late packets are still served.
     fn start_drain(
         &mut self,
         router: RouterId,
@@ -889,7 +893,7 @@ impl<C> Handover<C> {
         };
         if let Some(it) = self.remove(router) {
             self.close(router, it, after, host, now);
-            // Its timeout is new.
+            // Register the timeout of the new phase.
             self.advance_move(router, host, now, timer);
         }
     }
@@ -1023,7 +1027,7 @@ impl<C> Handover<C> {
         self.outputs.push_back(Output::Survey(scopes.collect()));
     }
 
-    /// Notes the counts, and sends the next message.
+    /// Stores the connection counts, and sends the next message.
     fn surveyed(&mut self, result: Result<Survey, String>, host: &dyn Host, now: Time) {
         let Some(started) = self.surveys.running.take() else { return };
         let survey = result.unwrap_or_else(|reason| {
@@ -1035,7 +1039,7 @@ impl<C> Handover<C> {
         for it in self.moves.values_mut().filter(|it| it.is_surveyed()) {
             let found: Option<Vec<_>> =
                 it.addresses.iter().map(|ip| survey.addresses.get(ip)).collect();
-            // It is newer than the survey, and the next one is due.
+            // The move is newer than the survey, and the next survey is due.
             let Some(found) = found else { continue };
             it.connections = Some(found.iter().map(|it| it.connections).sum());
             if let Some(obstacle) = found.iter().find_map(|it| it.obstacle.clone()) {
@@ -1114,7 +1118,7 @@ impl<C> Handover<C> {
         let mut routers = HashMap::new();
         for router in engine.routers() {
             for ip in host.configured_addresses(router) {
-                // Several instances may have it.
+                // Several instances may have the same address.
                 if engine.holds(router) || !routers.contains_key(&ip) {
                     routers.insert(ip, router);
                 }

@@ -16,9 +16,9 @@ pub(crate) struct Offer {
     pub(crate) endpoints: Vec<Endpoint>,
     /// How long the drain may last.
     pub(crate) limit: Duration,
-    /// The first message that had it.
+    /// The sequence number of the first message with this offer.
     first_sequence: Option<u64>,
-    /// What a node has proved before its first response.
+    /// The proof that is assumed for a node before its first response.
     presumed: Proof,
     nodes: BTreeMap<IpAddr, Node>,
 }
@@ -26,9 +26,9 @@ pub(crate) struct Offer {
 #[derive(Clone, Debug)]
 struct Node {
     name: String,
-    /// Why its last response was no acceptance.
+    /// Why its last response was not an acceptance.
     error: Option<String>,
-    /// The best so far: a path that has worked does not depend on the rules of the moment.
+    /// The best result so far: a path that has worked once does not depend on the current rules.
     proof: Proof,
     failed_probes: u8,
 }
@@ -70,13 +70,13 @@ impl Offer {
         self.endpoints.iter().map(|it| it.ip).collect()
     }
 
-    /// It is in the message with this sequence number.
+    /// Records that the message with this sequence number contains the offer.
     pub(crate) fn sent(&mut self, sequence: u64) {
         self.first_sequence.get_or_insert(sequence);
     }
 
-    /// Notes a response. Returns what it means for a drain if it is from the master: that it forwards, or why not.
-    /// `held`: the response's list of that name. `has_probes`: the offer asks for them.
+    /// Records a response. If it is from the master, returns whether that forwards, or why not. `held` is the
+    /// response's `Acceptance::held`, and `has_probes` says whether the offer requests probes.
     pub(crate) fn responded(
         &mut self,
         (address, sequence): (IpAddr, u64),

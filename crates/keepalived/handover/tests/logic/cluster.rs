@@ -70,7 +70,7 @@ pub(crate) struct Connection {
     pub(crate) is_closed: bool,
 }
 
-/// What arrives at a node.
+/// An event that is delivered to a node.
 enum Arrival {
     Advert(Vec<u8>),
     Survey(Vec<Scope>),
@@ -81,7 +81,7 @@ enum Arrival {
     Response(usize, u64, Result<Acceptance, String>),
 }
 
-/// What outlasts a node's processes.
+/// The state of a node that survives its processes.
 #[derive(Default)]
 pub(crate) struct Slot {
     pub(crate) node: Option<Node>,
@@ -113,7 +113,7 @@ pub(crate) struct Cluster {
     pub(crate) job_time: u64,
     /// Prints what the nodes do.
     pub(crate) is_traced: bool,
-    /// By time and order: the node, the process that it is for if any, and what.
+    /// Keyed by time and order: the node, the target process if any, and the event.
     arrivals: BTreeMap<(Time, u64), (usize, Option<u64>, Arrival)>,
     serial: u64,
 }
@@ -166,7 +166,7 @@ impl Cluster {
         self.act(node, |_, _| {});
     }
 
-    /// Lets a node that runs do something, and then end its turn.
+    /// Runs `action` on a running node, and then finishes its turn of the event loop.
     pub(crate) fn act(&mut self, node: usize, action: impl FnOnce(&mut Node, Now)) {
         let now = self.clock();
         let Some(it) = &mut self.slots[node].node else { return };
@@ -373,9 +373,10 @@ impl Cluster {
     }
 
     fn open_on(&self, node: usize, address: IpAddr) -> impl Iterator<Item = usize> {
-        let is_it = move |it: &Connection| (it.node, it.address) == (node, address);
+        let is_match = move |it: &Connection| (it.node, it.address) == (node, address);
         let all = self.connections.iter().enumerate();
-        all.filter(move |(_, it)| is_it(it) && !it.is_closed && self.now < it.ends).map(|it| it.0)
+        all.filter(move |(_, it)| is_match(it) && !it.is_closed && self.now < it.ends)
+            .map(|it| it.0)
     }
 
     fn survey(&self, node: usize, scopes: &[Scope]) -> Survey {

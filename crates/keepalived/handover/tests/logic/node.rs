@@ -16,7 +16,7 @@ pub(crate) enum Client {
     Node { from: usize, sequence: u64 },
 }
 
-/// What the node asks of its threads and of the network.
+/// The node's requests to its threads and to the network.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Advert(Transmit),
@@ -44,7 +44,7 @@ pub(crate) struct Setup {
     pub(crate) obstacle: Option<IpAddr>,
 }
 
-/// What the core reads.
+/// The state that the core reads through [`Host`].
 pub(crate) struct Machine {
     pub(crate) setup: Setup,
     pub(crate) engine: Engine,
@@ -164,7 +164,7 @@ impl Node {
         self.handle(Input::Holding, now);
     }
 
-    /// Gives the routers that hold, and have not resigned just now, the addresses of their configuration.
+    /// Gives the routers that hold their addresses the addresses of their current configuration.
     fn follow_configuration(&mut self) {
         for router in Vec::from_iter(self.machine.engine.routers()) {
             if self.machine.engine.holds(router) {

@@ -1,4 +1,4 @@
-//! Random commands and faults. `STANDFAST_SEEDS` sets the number of runs, and `STANDFAST_SEED` plays one again.
+//! Random commands and faults. `STANDFAST_SEEDS` sets the number of runs, and `STANDFAST_SEED` replays one.
 
 use std::num::NonZeroU8;
 use std::panic::catch_unwind;
@@ -55,7 +55,7 @@ fn play(seed: u64) -> usize {
         if cluster.slots[node].node.is_none() {
             cluster.boot(node);
         } else if cluster.now < cluster.slots[node].paused_until {
-            // It can do nothing.
+            // A paused node takes no action.
         } else if rng.u8(..3) > 0 {
             command(&mut cluster, node, is_mild);
         } else if !is_mild {
@@ -65,7 +65,7 @@ fn play(seed: u64) -> usize {
             next_fault = end + ms(4000);
             rules_back = if has_lost_rules { end + ms(2700) } else { rules_back };
         }
-        // Commands meet in every phase.
+        // Vary the delay, so that commands arrive in every phase.
         let longest = [5, 200, 5000][rng.usize(..3)];
         cluster.run(ms(rng.u64(..longest)));
         if is_mild {
@@ -94,7 +94,7 @@ fn check_drains(cluster: &Cluster, rules_back: Time) {
             let is_promised = rules_back <= cluster.now && !node.core.is_undecided(router);
             for address in drain.filter(|_| is_promised).into_iter().flat_map(|it| it.addresses) {
                 let masters = cluster.slots.iter().filter_map(|it| it.node.as_ref());
-                // Two masters are a fault that VRRP has not tolerated: a gap has swallowed a resignation.
+                // Two masters mean that VRRP has not tolerated the fault: a resignation was lost.
                 if let [master] =
                     Vec::from_iter(masters.filter(|it| it.held().contains(&address)))[..]
                 {
@@ -166,7 +166,7 @@ fn reload(cluster: &mut Cluster, node: usize, is_mild: bool) {
 /// Returns when the fault ends, and whether rules may be lost until then.
 fn tolerated_fault(cluster: &mut Cluster, node: usize) -> (Time, bool) {
     let is_backup = cluster.node(node).held().is_empty();
-    let [short, long] = [2000, 15_000].map(|most| cluster.now + ms(cluster.rng.u64(..most)));
+    let [short, long] = [2000, 15_000].map(|max| cluster.now + ms(cluster.rng.u64(..max)));
     let slot = &mut cluster.slots[node];
     match cluster.rng.u8(..4) {
         0 => slot.cut_until = short,

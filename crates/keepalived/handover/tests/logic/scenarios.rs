@@ -133,7 +133,7 @@ fn one_forwarding_node_is_enough_and_each_refusal_is_named() {
 }
 
 #[test]
-fn a_successor_outside_the_group_is_never_promised_and_ends_the_drain() {
+fn successor_outside_group_never_confirms_and_drain_ends() {
     let mut cluster = start(3, |it| {
         it[0].other_nodes = vec![node_address(2)];
         it[1].other_nodes.clear();
@@ -145,7 +145,7 @@ fn a_successor_outside_the_group_is_never_promised_and_ends_the_drain() {
 }
 
 #[test]
-fn a_stop_shortens_the_deadline_for_good() {
+fn stop_shortens_deadline_permanently() {
     let mut cluster = draining();
     cluster.command(0, |_| Input::Stop { grace: ms(2000), keeps_addresses: false });
     cluster.command(0, |router| Input::Handover { router, deadline: Some(ms(100_000)) });
@@ -167,7 +167,7 @@ fn a_handover_without_a_successor_closes_nothing() {
 }
 
 #[test]
-fn addresses_are_no_source_from_the_offer_on_but_not_in_a_dry_run() {
+fn addresses_are_deprecated_from_offer_on_but_not_in_dry_run() {
     let mut cluster = start(2, |_| {});
     cluster.command(0, |router| Input::Preview {
         router,
