@@ -34,8 +34,8 @@
 
 mod arp_guard;
 mod detour;
+mod evaluate;
 mod expression;
-mod fate;
 mod forwarder;
 mod ip_header;
 mod listing;
@@ -51,7 +51,7 @@ use std::net::IpAddr;
 use crate::{Family, KernelError};
 pub use arp_guard::ArpGuard;
 pub use detour::Detour;
-pub use fate::{Fate, Packet, RuleLocation, TCP, UDP};
+pub use evaluate::{Fate, Packet, RuleLocation, TCP, UDP};
 pub use forwarder::{Flow, Forwarder, ForwardingRules, Hop};
 pub use listing::Ruleset;
 pub use marks::{Marked, Marks};

@@ -7,7 +7,7 @@ mod authentication;
 mod corpus;
 mod golden;
 mod hostile;
+mod messages;
 mod replay;
 mod scenarios;
 mod simulation;
-mod words;

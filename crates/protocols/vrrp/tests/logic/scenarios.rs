@@ -7,7 +7,7 @@ mod groups;
 mod handover;
 mod path;
 mod reminders;
-mod standing_in;
+mod stand_in;
 mod unfit;
 
 use std::time::Duration;
