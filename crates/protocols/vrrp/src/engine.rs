@@ -87,7 +87,7 @@ impl Engine {
             Input::Packet { interface, datagram } => self.packet(interface, datagram),
             Input::Tracker { id, state } => self.apply_changes([(id, state)], []),
             Input::SourceAddress { router, address } => {
-                self.apply_changes([], [(router, Ok(address))])
+                self.apply_changes([], [(router, Ok(address))]);
             }
             Input::Obstacle { router, text } => self.apply_changes([], [(router, Err(text))]),
             Input::Changes(changes) => self.apply_changes(changes.trackers, changes.sources),

@@ -256,7 +256,8 @@ impl Scenario {
                     Duration::from_micros(self.rng.u64(200..=max.max(201)));
             }
             3 => {
-                self.lan.faults[segment].partition = (0..nodes).map(|_| self.rng.u8(0..2)).collect()
+                self.lan.faults[segment].partition =
+                    (0..nodes).map(|_| self.rng.u8(0..2)).collect();
             }
             4 => self.lan.faults[segment].drop_out[node] = self.rng.bool(),
             5 => self.lan.faults[segment] = Faults::none(nodes),
