@@ -32,6 +32,7 @@ mod records;
 pub mod requests;
 pub mod server_commands;
 pub mod snapshot;
+pub mod sockets;
 pub mod supervisor;
 pub mod termination;
 mod time;

@@ -1,112 +1,103 @@
-//! Queries the local proxies directly on their sockets, as the console does. Used when no daemon is running, and by
-//! the supervisor.
+//! The blocking client of the proxies' sockets ([`crate::proxy`]).
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use crate::drift::Item;
 use crate::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
 use crate::proxy::{
-    DIRECTORY, LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus,
-    RuntimeChange, ServedCertificate, is_socket_name,
+    LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus, RuntimeChange,
+    ServedCertificate,
 };
 use crate::recent::Query;
 use crate::requests::{Batch, Choice};
+use crate::sockets::{self, DIRECTORY, Service};
 
-/// Why nothing can be told of a proxy that hangs.
+/// The message for a proxy that hangs.
 pub const SILENT: &str = "the proxy is running but does not respond: run standfast doctor";
 
-/// Time for a proxy to answer.
-const ANSWER: Duration = Duration::from_millis(500);
-/// Likewise for the requests that read the whole configuration or all maps.
-const COMPARISON: Duration = Duration::from_secs(10);
-/// Likewise for recent requests.
-const RECENT: Duration = Duration::from_secs(2);
-/// How often proxies are looked for that began meanwhile.
-const LOOK: Duration = Duration::from_secs(1);
+/// Time for a proxy to respond.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for the requests that read the whole configuration or all maps.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
+const RECENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often [`follow`] searches for new proxies.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Batches that wait to be printed.
 const QUEUE: usize = 4;
 
 /// A connection to a proxy.
-struct Connection(BufReader<UnixStream>);
+pub struct Connection(BufReader<UnixStream>);
+
+/// A proxy's first reply, and the connection for further ones. The error for a proxy that hangs is `WouldBlock`.
+pub type Response = io::Result<(Connection, ProxyReply)>;
 
 impl Connection {
-    /// Asks, and waits for the first reply.
-    fn ask(path: &Path, request: &ProxyRequest) -> io::Result<(Self, ProxyReply)> {
-        let timeout = match request {
-            ProxyRequest::RuntimeChanges
-            | ProxyRequest::Contents
-            | ProxyRequest::Loaded
-            | ProxyRequest::Lists { .. } => COMPARISON,
-            ProxyRequest::Recent { .. } => RECENT,
-            _ => ANSWER,
-        };
-        Self::ask_within(path, request, timeout)
+    fn send(socket: &Path, request: &ProxyRequest, timeout: Duration) -> io::Result<Self> {
+        let mut stream = sockets::connect(socket, timeout)?;
+        stream.write_all((serde_json::to_string(request)? + "\n").as_bytes())?;
+        Ok(Self(BufReader::new(stream)))
     }
 
-    fn ask_within(
-        path: &Path,
-        request: &ProxyRequest,
-        timeout: Duration,
-    ) -> io::Result<(Self, ProxyReply)> {
-        // One that hangs may have no room for another client.
-        let mut stream = UnixStream::from(sys::channel::connect(path)?);
-        stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.write_all(&(serde_json::to_string(request)? + "\n").into_bytes())?;
-        let mut connection = Self(BufReader::new(stream));
-        let reply = connection.reply()?;
-        connection.0.get_ref().set_read_timeout(None)?;
-        Ok((connection, reply))
+    fn first_reply(mut self) -> Response {
+        let reply = self.reply()?;
+        self.0.get_ref().set_read_timeout(None)?;
+        Ok((self, reply))
     }
 
     fn reply(&mut self) -> io::Result<ProxyReply> {
-        let mut line = String::new();
-        match self.0.read_line(&mut line)? {
+        let mut line = Vec::new();
+        match self.0.read_until(b'\n', &mut line)? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(ProxyReply::parse(line.as_bytes())?),
+            _ => Ok(ProxyReply::parse(&line)?),
         }
     }
 }
 
-/// The answers of all proxies that have one.
+/// Sends a request to all running proxies at once. Returns their sockets and responses, the newest proxy first.
+pub fn ask_each(request: &ProxyRequest, timeout: Duration) -> io::Result<Vec<(PathBuf, Response)>> {
+    let sockets = Service::Proxy.find(Path::new(DIRECTORY))?;
+    let sent: Vec<_> = sockets.iter().map(|it| Connection::send(it, request, timeout)).collect();
+    let responses = sent.into_iter().map(|it| it.and_then(Connection::first_reply));
+    let all = sockets.into_iter().zip(responses);
+    Ok(all.filter(|(_, it)| !it.as_ref().is_err_and(sockets::has_exited)).collect())
+}
+
+fn timeout_of(request: &ProxyRequest) -> Duration {
+    match request {
+        ProxyRequest::RuntimeChanges
+        | ProxyRequest::Contents
+        | ProxyRequest::Loaded
+        | ProxyRequest::Lists { .. } => COMPARISON_TIMEOUT,
+        ProxyRequest::Recent { .. } => RECENT_TIMEOUT,
+        _ => TIMEOUT,
+    }
+}
+
+/// The replies of the proxies that respond.
 fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
-    Ok(ask_each(request)?.into_iter().flatten().collect())
+    Ok(ask_including_hung(request)?.into_iter().flatten().collect())
 }
 
-/// The answer of each proxy; `None`: it runs, and has given none in time.
-fn ask_each(request: &ProxyRequest) -> io::Result<Vec<Option<(Connection, ProxyReply)>>> {
-    let entries = match fs::read_dir(DIRECTORY) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
+/// The reply of each proxy; `None` for one that hangs.
+fn ask_including_hung(request: &ProxyRequest) -> io::Result<Vec<Option<(Connection, ProxyReply)>>> {
+    let responses = ask_each(request, timeout_of(request))?.into_iter();
+    let reply = |(_, response): (_, Response)| match response {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Some(Ok(None)),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Some(Err(error)),
+        response => response.ok().map(|it| Ok(Some(it))),
     };
-    let mut paths: Vec<_> = entries
-        .flatten()
-        .filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name))
-        .map(|entry| entry.path())
-        .collect();
-    paths.sort_unstable();
-    let mut answers = Vec::new();
-    for path in paths {
-        match Connection::ask(&path, request) {
-            Ok(answer) => answers.push(Some(answer)),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => answers.push(None),
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
-            // One that has gone may have left its socket.
-            Err(_) => {}
-        }
-    }
-    Ok(answers)
+    responses.filter_map(reply).collect()
 }
 
 /// The state of all proxies; one that hangs is [`ProxyStatus::silent`].
 pub fn running() -> Vec<ProxyStatus> {
-    let answers = ask_each(&ProxyRequest::Status).unwrap_or_default().into_iter();
+    let answers = ask_including_hung(&ProxyRequest::Status).unwrap_or_default().into_iter();
     answers
         .filter_map(|answer| match answer {
             Some((_, ProxyReply::Status(status))) => Some(status),
@@ -146,23 +137,19 @@ pub fn overridden_servers() -> Vec<crate::overrides::Target> {
 /// Asks the proxy whose serving process is `pid`. With `-W`, its socket is named after its master.
 fn ask_one(pid: u32, request: &ProxyRequest) -> Option<ProxyReply> {
     let owners = [Some(pid), sys::process::parent_of(pid)].into_iter().flatten();
-    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(crate::proxy::socket_name(it)));
-    sockets.find_map(|it| Connection::ask(&it, request).ok()).map(|(_, reply)| reply)
+    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(Service::Proxy.name(it)));
+    let ask = |it: PathBuf| Connection::send(&it, request, timeout_of(request))?.first_reply();
+    sockets.find_map(|it| ask(it).ok()).map(|(_, reply)| reply)
 }
 
 /// Like [`running`], with the time that a busy proxy with thousands of backends may need. Leaves out those that hang.
 pub fn running_slowly() -> Vec<ProxyStatus> {
-    let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
-    let sockets = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name));
-    let status = |entry: fs::DirEntry| match Connection::ask_within(
-        &entry.path(),
-        &ProxyRequest::Status,
-        COMPARISON,
-    ) {
+    let responses = ask_each(&ProxyRequest::Status, COMPARISON_TIMEOUT).unwrap_or_default();
+    let status = |(_, response)| match response {
         Ok((_, ProxyReply::Status(status))) => Some(status),
         _ => None,
     };
-    sockets.filter_map(status).collect()
+    responses.into_iter().filter_map(status).collect()
 }
 
 /// What a proxy runs. `None`: it cannot be asked.
@@ -223,7 +210,7 @@ pub fn revocation_lists() -> Vec<LoadedList> {
 
 /// The reply of each proxy to a query for recent requests; `None` if it hangs.
 pub fn recent(query: &Query) -> io::Result<Vec<Option<ProxyReply>>> {
-    let answers = ask_each(&ProxyRequest::Recent { query: query.clone() })?.into_iter();
+    let answers = ask_including_hung(&ProxyRequest::Recent { query: query.clone() })?.into_iter();
     Ok(answers.map(|answer| answer.map(|(_, reply)| reply)).collect())
 }
 
@@ -238,7 +225,7 @@ pub fn follow<E: From<io::Error>>(
     let request = ProxyRequest::Requests { choice: choice.clone() };
     loop {
         let mut refused = None;
-        for answer in ask_each(&request)? {
+        for answer in ask_including_hung(&request)? {
             let Some((connection, reply)) = answer else {
                 refused = Some(SILENT.to_owned());
                 continue;
@@ -256,7 +243,7 @@ pub fn follow<E: From<io::Error>>(
             let none = "no Standfast daemon or proxy is running on this machine";
             return Err(refusal(refused.unwrap_or_else(|| none.to_owned())));
         }
-        let until = Instant::now() + LOOK;
+        let until = Instant::now() + SEARCH_INTERVAL;
         loop {
             match told.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok((_, Some(batch))) => take(batch)?,

@@ -40,8 +40,7 @@ use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report};
 use crate::requests::{Batch, Choice};
 use crate::{Timestamp, termination};
 
-/// Where the sockets of all proxies of this machine are.
-pub const DIRECTORY: &str = "/run/standfast";
+pub use crate::sockets::DIRECTORY;
 
 /// How long a proxy that was told to stop waits for those who depend on it.
 pub const RELEASE_WITHIN: Duration = Duration::from_secs(2);
@@ -52,17 +51,6 @@ pub const STOP_DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long [`AddressAction::Leave`] holds unless it is repeated.
 pub const LEAVING_LEASE: Duration = Duration::from_secs(3);
-
-/// The socket's name for the process with this pid (with `-W`, the master).
-pub fn socket_name(pid: u32) -> String {
-    format!("proxy-{pid}.sock")
-}
-
-/// Whether a file of [`DIRECTORY`] is the socket of a proxy.
-pub fn is_socket_name(name: &str) -> bool {
-    let pid = name.strip_prefix("proxy-").and_then(|rest| rest.strip_suffix(".sock"));
-    pid.is_some_and(|pid| pid.parse::<u32>().is_ok())
-}
 
 /// Something that a virtual router can depend on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -771,14 +759,6 @@ mod tests {
             r#"{"reply":"serving","value":{"parts":["haproxy","backend app"],"leaving":false}}"#;
         assert_eq!(serde_json::to_string(&serving).unwrap(), text);
         assert!(serde_json::from_str::<Part>("\"server x\"").is_err());
-    }
-
-    #[test]
-    fn only_sockets_of_proxies_are_asked() {
-        assert!(is_socket_name(&socket_name(17)));
-        for other in ["proxy-.sock", "proxy-x.sock", "failover.sock", ".proxy-17.sock"] {
-            assert!(!is_socket_name(other), "{other}");
-        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod request;
 mod routing;
 mod socket;
 pub mod tcp;
+pub mod unix;
 
 pub use command::Netlink;
 pub use error::KernelError;

@@ -115,6 +115,14 @@ impl Node {
         Ok(state)
     }
 
+    /// Sends the list to the proxies if they follow this node's store.
+    pub fn refresh_own_proxies(&mut self) -> Result<(), Error> {
+        if Store::of_proxies()?.path() == self.store.path() {
+            self.change(&Change::Refresh)?;
+        }
+        Ok(())
+    }
+
     fn state(&self, set: Set) -> State {
         let is_taken = |it: Store| it.path() != self.store.path() && it.has_daemon();
         let has_proxies = !Store::of_proxies().is_ok_and(is_taken);

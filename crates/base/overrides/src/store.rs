@@ -13,6 +13,7 @@ use control::Timestamp;
 use control::format::Format;
 use control::journal::OVERRIDES;
 use control::overrides::Override;
+use control::sockets::LocalSockets;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -153,6 +154,10 @@ impl Store {
     pub(crate) fn has_daemon(&self) -> bool {
         sys::channel::connect(&self.socket)
             .map_or_else(|error| error.kind() == io::ErrorKind::WouldBlock, |_| true)
+    }
+
+    pub(crate) fn has_daemon_in_other_namespace(&self) -> bool {
+        self.has_daemon() && !LocalSockets::list().contains(&self.socket)
     }
 
     /// Makes the proxies of this machine follow this store.

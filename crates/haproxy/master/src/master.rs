@@ -240,8 +240,11 @@ pub(super) fn run(
         }
     }
     // The previous binary's worker has its own tracking socket, and keeps serving if the new worker cannot.
-    let tracking_socket =
-        if is_upgrade { TrackingSocket::unpublished() } else { TrackingSocket::listen() };
+    let tracking_socket = if is_upgrade {
+        crate::tracking_socket::unpublished()
+    } else {
+        crate::tracking_socket::listen()
+    };
     let mut master = Master {
         journal: ProxyJournal::start(&options, is_upgrade),
         directory,
@@ -277,7 +280,7 @@ pub(super) fn run(
         failure_code: None,
         no_exit_on_failure: false,
         writable_paths: WritablePaths::new(&config),
-        is_trackable: tracking_socket.is_some() || TrackingSocket::is_published(),
+        is_trackable: tracking_socket.is_some() || crate::tracking_socket::is_published(),
         tracking_socket,
         inspection: None,
         states,
@@ -413,7 +416,7 @@ impl Master {
         if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
             && self.is_trackable
             && let Err(error) =
-                TrackingSocket::restore(&mut self.tracking_socket, &worker.child.channel)
+                crate::tracking_socket::restore(&mut self.tracking_socket, &worker.child.channel)
         {
             // With `User=`, the master may not be allowed to create the directory. `standfast doctor` reports the
             // missing socket.
@@ -1157,8 +1160,11 @@ impl Master {
         let _ = self.events.deregister(&worker.child.channel);
         let _ = self.events.deregister(&worker.requests);
         let (pid, is_hard) = (worker.child.pid(), self.is_hard);
-        self.replacement =
-            Some(Replacement { pid, is_hard, tracking_socket: TrackingSocket::unpublished() });
+        self.replacement = Some(Replacement {
+            pid,
+            is_hard,
+            tracking_socket: crate::tracking_socket::unpublished(),
+        });
         self.old_workers.insert(0, worker);
     }
 

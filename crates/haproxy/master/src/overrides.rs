@@ -1,5 +1,5 @@
-//! Brings the stored overrides of `standfast server` to a serving process, which cannot read the store once it has
-//! dropped its privileges. Later changes arrive on its tracking socket.
+//! Gets the overrides of `standfast server` for a serving process, which cannot do that once it has dropped its
+//! privileges. Later changes arrive on its tracking socket.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -8,12 +8,13 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use control::overrides::Override;
+use overrides::proxies::DAEMON_TIMEOUT;
 use sys::channel::Channel;
 
 use super::messages::{FORMER_WORKER, OVERRIDES, SUCCESSOR, send};
 
-/// How long a start waits for a disk that hangs.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a start waits for a daemon and a disk that hang.
+const READ_TIMEOUT: Duration = DAEMON_TIMEOUT.saturating_add(Duration::from_secs(2));
 /// The maximum size of the records that a master sends.
 const MAX_BYTES: u64 = 1 << 28;
 
@@ -53,7 +54,7 @@ pub(super) fn connect_workers(new: &Channel, former: &Channel) {
     }
 }
 
-/// Reads the store. A failure is logged.
+/// Asks the daemon, or reads the store. A failure is logged.
 fn read() -> Option<Vec<Override>> {
     let (done, result) = channel();
     let reader = std::thread::Builder::new().name("overrides".to_owned());
@@ -77,5 +78,5 @@ fn read() -> Option<Vec<Override>> {
 }
 
 fn stored() -> Result<Vec<Override>, String> {
-    overrides::Store::of_proxies().and_then(|store| store.list()).map_err(|error| error.to_string())
+    overrides::proxies::initial().map_err(|error| error.to_string())
 }

@@ -319,7 +319,7 @@ pub(super) fn run(mut options: Options) -> u8 {
         let origin = (directory, predecessor, &mut paused);
         return master::run(options, record, listeners, signals, starting, config, origin);
     }
-    let tracking_socket = TrackingSocket::listen();
+    let tracking_socket = crate::tracking_socket::listen();
     match start_single_process(
         &options,
         config,
@@ -419,7 +419,7 @@ fn start_single_process(
     if let Some(events) = events.filter(|_| has_journal) {
         serving.forward_to_journal_writer(events);
     }
-    if let Some(listener) = tracking_socket.and_then(|it| it.listener.try_clone().ok()) {
+    if let Some(listener) = tracking_socket.and_then(|it| it.socket.try_clone().ok()) {
         serving.accept_trackers(listener);
     }
     process::name::show();

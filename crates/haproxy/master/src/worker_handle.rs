@@ -70,7 +70,7 @@ impl Worker {
             .env_remove("NOTIFY_SOCKET")
             .descriptor(their_requests.into(), worker::REQUESTS_FD);
         if let Some(tracking_socket) = tracking_socket {
-            let tracking_socket = tracking_socket.listener.as_fd().try_clone_to_owned()?;
+            let tracking_socket = tracking_socket.socket.as_fd().try_clone_to_owned()?;
             command = command.descriptor(tracking_socket, worker::TRACKING_FD);
         }
         if let Some(states) = states {

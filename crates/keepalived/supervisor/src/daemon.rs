@@ -36,6 +36,7 @@ mod schedule;
 mod sessions;
 pub(crate) mod settings;
 mod sockets;
+mod starting_proxies;
 mod startup;
 pub mod upgrade;
 
@@ -58,6 +59,7 @@ pub use reload::missing;
 use role::{PID_FILE_AGAIN, Role};
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
+use starting_proxies::STARTING_PROXY;
 use startup::PendingSignal;
 use sys::clock::Clock;
 use sys::daemon::Starting;
@@ -131,6 +133,7 @@ pub(crate) struct Supervisor {
     /// After an upgrade they are not read until the roles are replaced.
     signals_wait: bool,
     roles: Vec<Role>,
+    starting_proxies: Option<control::sockets::Listener>,
     /// Never read: while these are open, unread lines outlive a role and its reader.
     fifos: Vec<File>,
     /// Whether each BFD session is up, for roles that start later.
@@ -420,6 +423,7 @@ impl Supervisor {
             signals,
             signals_wait,
             roles,
+            starting_proxies: None,
             fifos: Vec::new(),
             sessions: BTreeMap::new(),
             pid_file,
@@ -444,6 +448,7 @@ impl Supervisor {
         supervisor.remove_stale_reload_file();
         supervisor.save();
         supervisor.publish_webhooks();
+        supervisor.listen_for_proxies();
         supervisor.watch_reload_time();
         // At an upgrade the old roles still have them open.
         supervisor.hold_fifos();
@@ -497,6 +502,7 @@ impl Supervisor {
                     Some((kind, sign)) => self.hear(kind, sign),
                     None if token == SIGNALS => self.hear_signals(),
                     None if token == ANSWERED && self.known.has_answers() => self.answered(),
+                    None if token == STARTING_PROXY => self.serve_starting_proxy(),
                     None if token == RELOAD_TIME => self.reload_time_changed(),
                     None => {}
                 }

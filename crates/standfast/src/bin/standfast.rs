@@ -44,7 +44,10 @@ fn subprocess(name: &str, args: &[String]) -> Option<u8> {
         [daemon::COMPARER_WORD] => inspect::changed_files::run(),
         [journal_reader::JOURNAL_READER_WORD, ref journals @ ..] => journal_reader::run(journals),
         [override_store::OVERRIDE_STORE_WORD, path, socket, node] => {
-            override_store::run(path, socket, node)
+            override_store::serve_role([path, socket, node])
+        }
+        [override_store::OVERRIDE_SENDER_WORD, path, socket, node] => {
+            override_store::serve_proxy([path, socket, node])
         }
         [proxy_master::CERTIFICATE_WRITER_WORD] => proxy_master::certificate_writer(),
         [proxy_master::MEMORY_TRIAL_WORD, room] => proxy_master::memory_trial(room),

@@ -91,6 +91,11 @@ pub fn at_other_end(connection: impl AsFd) -> Option<u32> {
     u32::try_from(credentials.pid()).ok().filter(|pid| *pid > 0)
 }
 
+/// The user at the other end of a connection.
+pub fn user_at_other_end(connection: impl AsFd) -> Option<u32> {
+    Some(getsockopt(&connection, PeerCredentials).ok()?.uid())
+}
+
 /// The user and groups that run the program.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Credentials {

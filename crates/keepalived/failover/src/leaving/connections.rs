@@ -269,8 +269,8 @@ fn ask_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<
     }
     let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
     let request = ProxyRequest::Clients { addresses: addresses.iter().copied().collect(), action };
-    for reply in overrides::proxies::ask_in_namespace(&request, PROXY_TIMEOUT) {
-        if let ProxyReply::Clients { count, flows } = reply {
+    for (_, response) in control::proxies::ask_each(&request, PROXY_TIMEOUT).unwrap_or_default() {
+        if let Ok((_, ProxyReply::Clients { count, flows })) = response {
             total += count;
             all.extend(flows.iter().map(|it| Flow {
                 protocol: UDP,

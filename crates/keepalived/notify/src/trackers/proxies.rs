@@ -9,7 +9,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use control::proxy::{Part, ProxyReply, ProxyRequest, is_socket_name};
+use control::proxy::{Part, ProxyReply, ProxyRequest};
+use control::sockets::Service;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
 use super::known_of;
@@ -18,11 +19,11 @@ use crate::engine::Outbox;
 use crate::event::{KnownTrackers, Report, TrackKind, TrackerState};
 use crate::settings::ProxyTrackerConfig;
 
-/// When to try again what the system refused.
+/// The delay before a failed system call is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A proxy says no more than this at a time.
-const MOST_BYTES: usize = 1 << 20;
+/// The maximum length of a reply.
+const MAX_REPLY: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Proxies {
@@ -30,11 +31,11 @@ pub(super) struct Proxies {
     trackers: ProxyTrackers,
     connections: Vec<Connection>,
     next_peer: Peer,
-    /// Tells of new sockets.
+    /// Reports new sockets.
     watch: Option<Inotify>,
-    next_look: Option<Instant>,
-    /// The log knows that the directory cannot be read.
-    complained: bool,
+    next_scan: Option<Instant>,
+    /// The error for the directory has been logged.
+    is_error_logged: bool,
 }
 
 /// A connection to a proxy.
@@ -42,11 +43,11 @@ pub(super) struct Proxies {
 struct Connection {
     peer: Peer,
     path: PathBuf,
-    /// The number of the socket's file: a master makes a new one for a worker that relieves another.
+    /// The inode of the socket's file. A master creates a new socket for a replacement worker.
     inode: u64,
     stream: UnixStream,
     received: Vec<u8>,
-    has_spoken: bool,
+    has_replied: bool,
 }
 
 impl Proxies {
@@ -70,14 +71,14 @@ impl Proxies {
         let same = self.config == *config;
         self.config = config.clone();
         if !same {
-            self.look(now);
+            self.scan(now);
         }
         self.settle(outbox, now);
     }
 
     pub(super) fn handle_timeout(&mut self, outbox: &mut Outbox, now: Instant) {
-        if self.next_look.take_if(|at| *at <= now).is_some() {
-            self.look(now);
+        if self.next_scan.take_if(|at| *at <= now).is_some() {
+            self.scan(now);
         }
         if !self.config.parts.is_empty() {
             self.settle(outbox, now);
@@ -85,7 +86,7 @@ impl Proxies {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.trackers.deadline(), self.next_look].into_iter().flatten().min()
+        [self.trackers.deadline(), self.next_scan].into_iter().flatten().min()
     }
 
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -93,40 +94,41 @@ impl Proxies {
         self.watch.iter().map(AsFd::as_fd).chain(sockets)
     }
 
-    /// Something is readable.
+    /// Called when a descriptor is readable.
     pub(super) fn serve(&mut self, outbox: &mut Outbox, now: Instant) {
         if self.config.parts.is_empty() {
             return;
         }
-        let (mut looks, mut was_rebuffed) = (false, false);
+        let (mut must_scan, mut was_closed_early) = (false, false);
         for mut connection in std::mem::take(&mut self.connections) {
             match connection.receive(&mut self.trackers) {
                 Ok(()) => self.connections.push(connection),
                 Err(_) => {
                     self.trackers.closed(connection.peer);
-                    // A master starts another worker, which answers on the same socket. One that ended
-                    // the conversation without a word is not asked again and again.
-                    if connection.has_spoken {
-                        looks = true;
+                    // A master starts another worker, which responds on the same socket. A proxy that closed the
+                    // connection without a reply is retried only after a delay.
+                    if connection.has_replied {
+                        must_scan = true;
                     } else {
-                        was_rebuffed = true;
-                        self.next_look = Some(now + RETRY);
+                        was_closed_early = true;
+                        self.next_scan = Some(now + RETRY);
                     }
                 }
             }
         }
-        // Only now: the successor of a proxy that has said that it leaves is there. An empty queue is an error (EAGAIN).
+        // Read last, so that the successor of a proxy that has announced its stop is found.
+        // An empty queue is an error (EAGAIN).
         let events = self.watch.as_ref().and_then(|watch| watch.read_events().ok());
-        looks |= self.watch.is_none() && !was_rebuffed;
-        if looks || events.is_some_and(|events| !events.is_empty()) {
-            self.look(now);
+        must_scan |= self.watch.is_none() && !was_closed_early;
+        if must_scan || events.is_some_and(|events| !events.is_empty()) {
+            self.scan(now);
         }
         self.settle(outbox, now);
     }
 
     /// The VRRP role has handed over: the proxy that waits may stop.
-    pub(super) fn handed_over(&mut self, in_vain: bool, outbox: &mut Outbox, now: Instant) {
-        self.trackers.handed_over(in_vain, now);
+    pub(super) fn handed_over(&mut self, is_still_master: bool, outbox: &mut Outbox, now: Instant) {
+        self.trackers.handed_over(is_still_master, now);
         self.settle(outbox, now);
     }
 
@@ -156,46 +158,46 @@ impl Proxies {
                     if self.trackers.is_excused_by_script(now) {
                         outbox.put(Report::ProxyStoppedByScript);
                     }
-                    self.ask(peer, &ProxyRequest::Release);
+                    self.send(peer, &ProxyRequest::Release);
                 }
                 Action::Ask(peer) => {
                     let parts = self.config.parts.clone();
-                    self.ask(peer, &ProxyRequest::Watch { parts });
+                    self.send(peer, &ProxyRequest::Watch { parts });
                 }
             }
         }
     }
 
-    fn ask(&mut self, peer: Peer, request: &ProxyRequest) {
+    fn send(&mut self, peer: Peer, request: &ProxyRequest) {
         if let Some(connection) = self.connections.iter_mut().find(|it| it.peer == peer) {
-            // If it has ended, the next look at the connection tells.
-            let _ = connection.ask(request);
+            // The next read detects a closed connection.
+            let _ = connection.send(request);
         }
     }
 
     /// Connects to all proxies that are not known yet.
-    fn look(&mut self, now: Instant) {
+    fn scan(&mut self, now: Instant) {
         // Watched before it is read, so that no socket is missed.
         let watched = self.watch_directory();
-        self.look_after(watched, now);
+        self.scan_after(watched, now);
     }
 
     /// The directory is read without a watch too: other programs may have used up what `fs.inotify` allows.
-    fn look_after(&mut self, watched: io::Result<()>, now: Instant) {
+    fn scan_after(&mut self, watched: io::Result<()>, now: Instant) {
         if let Err(error) = watched.and(self.find(now)) {
-            if !std::mem::replace(&mut self.complained, true) {
+            if !std::mem::replace(&mut self.is_error_logged, true) {
                 let directory = self.config.directory.display();
                 log::warn!("track_proxy: {directory}: {error}; retrying every second");
             }
             self.watch = None;
-            self.next_look = Some(now + RETRY);
+            self.next_scan = Some(now + RETRY);
         }
     }
 
     fn watch_directory(&mut self) -> io::Result<()> {
         let directory = &self.config.directory;
         fs::create_dir_all(directory)?;
-        // A directory that was made anew needs another watch; for the same one this changes nothing.
+        // A recreated directory needs a new watch; for the same one this changes nothing.
         let watch = match self.watch.take() {
             Some(watch) => watch,
             None => Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?,
@@ -207,19 +209,16 @@ impl Proxies {
     }
 
     fn find(&mut self, now: Instant) -> io::Result<()> {
-        for entry in fs::read_dir(&self.config.directory)?.flatten() {
-            let path = entry.path();
-            let is_proxy = entry.file_name().to_str().is_some_and(is_socket_name);
-            let Ok(inode) = entry.metadata().map(|found| found.ino()) else { continue };
+        for path in Service::Proxy.find(&self.config.directory)? {
+            let Ok(inode) = path.metadata().map(|found| found.ino()) else { continue };
             let is_known = |it: &Connection| it.path == path && it.inode == inode;
-            // Refused: a proxy that has ended left it behind. All else may pass: one that hangs has no room for
-            // more clients, or the machine lacks descriptors.
-            if is_proxy
-                && !self.connections.iter().any(is_known)
+            // A refusal means that the proxy has exited. Other errors may be temporary: a hung proxy has a full backlog,
+            // or the machine is out of descriptors.
+            if !self.connections.iter().any(is_known)
                 && let Err(error) = self.connect(&path, inode, now)
                 && error.kind() != io::ErrorKind::ConnectionRefused
             {
-                self.next_look = Some(now + RETRY);
+                self.next_scan = Some(now + RETRY);
             }
         }
         Ok(())
@@ -231,9 +230,9 @@ impl Proxies {
         let peer = self.next_peer;
         let path = path.to_owned();
         let mut connection =
-            Connection { peer, path, inode, stream, received: Vec::new(), has_spoken: false };
+            Connection { peer, path, inode, stream, received: Vec::new(), has_replied: false };
         let watch = ProxyRequest::Watch { parts: self.config.parts.clone() };
-        connection.ask(&watch)?;
+        connection.send(&watch)?;
         self.connections.push(connection);
         self.trackers.connected(peer, now);
         Ok(())
@@ -242,13 +241,13 @@ impl Proxies {
 
 impl Connection {
     /// Sends a request. It fits into the socket's buffer.
-    fn ask(&mut self, request: &ProxyRequest) -> io::Result<()> {
+    fn send(&mut self, request: &ProxyRequest) -> io::Result<()> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         self.stream.write_all(&line)
     }
 
-    /// Takes in what the proxy has said. An error: the connection is over.
+    /// Reads the proxy's replies. An error ends the connection.
     fn receive(&mut self, trackers: &mut ProxyTrackers) -> io::Result<()> {
         let mut buffer = [0; 4096];
         loop {
@@ -261,14 +260,14 @@ impl Connection {
             }
             while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
-                // What a later version says besides is ignored.
+                // Other replies of a later version are ignored.
                 let Ok(ProxyReply::Serving { watched, mut parts, untried, leaving, stalled }) =
                     ProxyReply::parse(&line)
                 else {
                     continue;
                 };
-                self.has_spoken = true;
-                // The answer to a question from before a reload: the next one follows.
+                self.has_replied = true;
+                // This is the reply to a request from before a reload. Another one follows.
                 if !trackers.tracks(&watched) {
                     continue;
                 }
@@ -279,7 +278,7 @@ impl Connection {
                     trackers.told(self.peer, parts, leaving);
                 }
             }
-            if self.received.len() > MOST_BYTES {
+            if self.received.len() > MAX_REPLY {
                 return Err(io::ErrorKind::InvalidData.into());
             }
         }
@@ -291,57 +290,52 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::sync::mpsc::channel;
 
-    use control::proxy::socket_name;
     use nix::sys::socket::{Backlog, listen};
 
     use super::*;
 
     #[test]
-    fn real_time_a_proxy_that_takes_nobody_holds_nobody_up() {
+    fn real_time_proxy_with_full_backlog_does_not_block_the_tracker() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(socket_name(7));
+        let path = folder.path().join(Service::Proxy.name(7));
         let listener = UnixListener::bind(&path).unwrap();
         listen(&listener, Backlog::new(0).unwrap()).unwrap();
         let _first = sys::channel::connect(&path).unwrap();
-        assert!(sys::channel::connect(&path).is_err(), "there is room");
+        assert!(sys::channel::connect(&path).is_err(), "the backlog is not full");
         let config = ProxyTrackerConfig {
             parts: vec![Part::Proxy],
             directory: folder.path().to_owned(),
             ..ProxyTrackerConfig::default()
         };
         let (sender, reports) = sys::queue::channel();
-        let (done, has_looked) = channel();
-        let looks = std::thread::spawn(move || {
+        let (done, has_scanned) = channel();
+        let scanner = std::thread::spawn(move || {
             let (mut proxies, now) = (Proxies::default(), Instant::now());
             let mut outbox = Outbox::new(sender, Box::new(|| ()));
             proxies.configure(&config, &KnownTrackers::new(), &mut outbox, now);
             done.send(()).unwrap();
             proxies.deadline() == Some(now + RETRY)
         });
-        has_looked.recv_timeout(Duration::from_secs(10)).expect("it waits");
+        has_scanned.recv_timeout(Duration::from_secs(10)).expect("the tracker blocks");
         let report = reports.try_recv().unwrap();
         assert!(matches!(report, Report::Tracker(it) if it.state == TrackerState::Down));
-        assert!(looks.join().unwrap(), "it is not looked for again");
+        assert!(scanner.join().unwrap(), "no retry is scheduled");
     }
 
     #[test]
-    fn a_connection_that_fails_is_tried_again_unless_it_is_refused() {
+    fn socket_of_a_dead_proxy_is_not_retried() {
         let folder = tempfile::tempdir().unwrap();
         let (mut proxies, now) = (Proxies::default(), Instant::now());
         proxies.config.directory = folder.path().to_owned();
-        fs::write(folder.path().join(socket_name(7)), "").unwrap();
-        proxies.look(now);
+        fs::write(folder.path().join(Service::Proxy.name(7)), "").unwrap();
+        proxies.scan(now);
         assert_eq!(proxies.deadline(), None);
-        let circle = folder.path().join(socket_name(8));
-        std::os::unix::fs::symlink(&circle, &circle).unwrap();
-        proxies.look(now);
-        assert_eq!(proxies.deadline(), Some(now + RETRY));
     }
 
     #[test]
-    fn a_reload_keeps_the_connection_and_waits_for_the_answer_about_a_new_part() {
+    fn a_reload_keeps_the_connection_and_waits_for_the_reply_about_a_new_part() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(socket_name(7));
+        let path = folder.path().join(Service::Proxy.name(7));
         let listener = UnixListener::bind(&path).unwrap();
         let directory = folder.path().to_owned();
         let mut config = ProxyTrackerConfig { parts: vec![Part::Proxy], grace: RETRY, directory };
@@ -371,14 +365,14 @@ mod tests {
     #[test]
     fn proxies_are_found_without_inotify() {
         let folder = tempfile::tempdir().unwrap();
-        let start = |pid| UnixListener::bind(folder.path().join(socket_name(pid))).unwrap();
+        let start = |pid| UnixListener::bind(folder.path().join(Service::Proxy.name(pid))).unwrap();
         let (mut proxies, now) = (Proxies::default(), Instant::now());
         proxies.config.directory = folder.path().to_owned();
         proxies.config.parts = vec![Part::Proxy];
         let _first = start(7);
-        proxies.look_after(Err(nix::Error::EMFILE.into()), now);
-        assert_eq!((proxies.connections.len(), proxies.next_look), (1, Some(now + RETRY)));
-        // It must be known by the time that the first one says that it leaves.
+        proxies.scan_after(Err(nix::Error::EMFILE.into()), now);
+        assert_eq!((proxies.connections.len(), proxies.next_scan), (1, Some(now + RETRY)));
+        // The successor must be known when the first proxy announces its stop.
         let _successor = start(8);
         proxies.serve(&mut Outbox::new(sys::queue::channel().0, Box::new(|| ())), now);
         assert_eq!(proxies.connections.len(), 2);

@@ -13,7 +13,7 @@ use std::os::unix::net::UnixStream;
 use control::daemon::{Configuration, ConfigurationFile, Daemon, Role, RoleState, Verdict};
 use control::difference::Difference;
 use control::journal::PROXY;
-use control::proxy::{DIRECTORY, is_socket_name};
+use control::sockets::{DIRECTORY, Service};
 use control::supervisor::{SupervisorRequest, ToRole};
 use findings::render::whole;
 use findings::source::SourceMap;
@@ -144,13 +144,9 @@ pub(super) fn text(files: &[ConfigurationFile]) -> String {
 /// A connection to the proxy of this number. The latest is the first: only some are asked, and many that `-sf` has
 /// replaced may still have clients.
 fn connect_proxy(number: usize) -> Option<OwnedFd> {
-    let entries = std::fs::read_dir(DIRECTORY).ok()?.flatten();
-    let sockets = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name));
-    let mut sockets: Vec<_> =
-        sockets.map(|it| (it.metadata().and_then(|it| it.modified()).ok(), it.path())).collect();
-    sockets.sort_unstable();
+    let sockets = Service::Proxy.find(DIRECTORY.as_ref()).ok()?;
     // One that has gone may have left its socket.
-    sockets.iter().rev().filter_map(|(_, path)| sys::channel::connect(path).ok()).nth(number)
+    sockets.iter().filter_map(|path| sys::channel::connect(path).ok()).nth(number)
 }
 
 impl Supervisor {

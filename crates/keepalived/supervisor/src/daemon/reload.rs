@@ -246,6 +246,7 @@ impl Supervisor {
         }
         self.save();
         self.publish_webhooks();
+        self.listen_for_proxies();
         self.watch_reload_time();
         let reason = Reason { by: self.asked_by.take(), changes: self.orders.changes() };
         for role in &self.roles {
