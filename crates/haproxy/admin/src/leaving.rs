@@ -14,6 +14,7 @@ use proxy_core::state::{Generation, Process};
 use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation as _;
+use sample::termination::Cause;
 use sys::clock::Clock;
 use tokio::sync::Notify;
 
@@ -170,12 +171,12 @@ fn end_leases(process: &Process, has_ended: impl Fn(IpAddr, &Lease) -> bool) {
 
 /// Closes these connections and their server connections, as `shutdown session` does. `reason` describes their addresses.
 fn close(generation: &Generation, clients: &[Arc<SessionHandle>], reason: &str) {
-    let open: Vec<_> = clients.iter().filter(|it| it.cause() != Some(b'K')).collect();
+    let open: Vec<_> = clients.iter().filter(|it| it.cause() != Some(Cause::Killed)).collect();
     // The youngest first, so that a queued session does not get the slot of a cancelled one.
     for client in open.iter().rev() {
         // A request that ends at this moment clears its cancellation.
         client.close_when_idle();
-        client.cancel(b'K');
+        client.cancel(Cause::Killed);
     }
     let addresses: BTreeSet<_> =
         open.iter().filter_map(|it| Some(it.local_address()?.ip())).collect();

@@ -8,6 +8,8 @@ pub(crate) mod resolve;
 pub mod script;
 pub mod spoe;
 
+use sample::termination::{Cause, Phase};
+
 use crate::txn::Transaction;
 use crate::txn::termination::Abort;
 use crate::txn::verdict::Verdict;
@@ -29,6 +31,7 @@ fn abort_on_rule_error(txn: &mut Transaction) -> Result<(), Abort> {
     else {
         return Ok(());
     };
-    txn.set_termination(if of_response { b"PH" } else { b"PR" });
+    let phase = if of_response { Phase::Headers } else { Phase::Request };
+    txn.set_termination(Cause::ProxyAbort, phase);
     Err(if txn.record.http && !txn.is_stream_reset() { Abort::Respond(body) } else { Abort::Close })
 }

@@ -42,6 +42,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::sockopt::Disconnect;
 use proxy_transport::transport::Transport;
+use sample::termination::Phase;
 
 use self::connection::boxed;
 use crate::filters::script::{filter, service};
@@ -207,13 +208,13 @@ impl Session {
     ///
     /// # Errors
     /// The client disconnected, and the request ends in this phase. Disconnecting must not bypass the delay.
-    pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), Abort> {
+    pub(crate) async fn delay(&mut self, until: Millis, phase: Phase) -> Result<(), Abort> {
         let client = self.txn.aborts_on_close().then_some((&mut self.client, Gone::Always));
         if unless_gone(client, self.timer.until(until)).await.is_none() {
             self.txn.record_halt(Halt::ClientAbort, phase);
             return Err(Abort::Close);
         }
-        if phase == b'H' { Ok(()) } else { self.txn.check_stream_reset(phase) }
+        if phase == Phase::Headers { Ok(()) } else { self.txn.check_stream_reset(phase) }
     }
 
     /// Counts the request and writes its log line, after `up` bytes from the client and `down` bytes to it. Call it when the

@@ -18,18 +18,23 @@ use crate::clock::{self, Millis, NEVER};
 
 /// Cancels the waits of a session from outside: by an operator, a health check, or a stream's reset.
 pub trait Cancellation: std::fmt::Debug + Send + Sync {
-    /// Cancels the current request. `cause` is the first character of its termination state.
-    fn cancel(&self, cause: u8);
+    /// Why a request is cancelled.
+    type Cause;
+
+    /// Cancels the current request.
+    fn cancel(&self, cause: Self::Cause);
     /// Why the current request was cancelled, if it was.
-    fn cause(&self) -> Option<u8>;
+    fn cause(&self) -> Option<Self::Cause>;
     /// Whether the current request was cancelled. If not, the task is woken when it is.
     fn poll_cancelled(&self, context: &Context<'_>) -> bool;
 }
 
 impl Cancellation for Infallible {
-    fn cancel(&self, _: u8) {}
+    type Cause = Self;
 
-    fn cause(&self) -> Option<u8> {
+    fn cancel(&self, _: Self) {}
+
+    fn cause(&self) -> Option<Self> {
         None
     }
 
@@ -176,8 +181,8 @@ impl<C: Cancellation> Timer<C> {
         std::mem::swap(&mut self.cancellation, &mut other.cancellation);
     }
 
-    /// Why the session was cancelled, if it was: the first character of the termination state.
-    pub fn cancellation(&self) -> Option<u8> {
+    /// Why the session was cancelled, if it was.
+    pub fn cancellation(&self) -> Option<C::Cause> {
         self.cancellation.as_ref()?.cause()
     }
 

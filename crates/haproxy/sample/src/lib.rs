@@ -36,6 +36,7 @@ pub mod raw;
 pub mod record;
 pub mod reference;
 mod script;
+pub mod termination;
 #[cfg(test)]
 mod tests;
 pub mod trace_context;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::format::Format;
+use crate::termination::{Cause, CookieStates, Termination};
 use crate::trace_context::TraceContext;
 use crate::users::Checks;
 
@@ -91,8 +92,10 @@ pub struct Record {
     pub request_cookie: Option<Vec<u8>>,
     /// See [`Self::request_cookie`].
     pub response_cookie: Option<Vec<u8>>,
-    /// `%ts` (two letters) and `%tsc` (four).
-    pub termination: [u8; 4],
+    /// `%ts`
+    pub termination: Termination,
+    /// The last two letters of `%tsc`.
+    pub cookie_states: CookieStates,
     /// `%ac/%fc/%bc/%sc`: connections of the process, the frontend, the backend, the server.
     pub connections: [u32; 4],
     /// `%rc`, and whether the last attempt went to another server (`+`).
@@ -141,10 +144,10 @@ impl Record {
 
     /// Something went wrong: it is logged despite `option dontlog-normal`.
     pub fn has_failed(&self) -> bool {
-        let cause = self.termination[0];
+        let cause = self.termination.cause;
         self.redispatched
-            || !matches!(cause, b'-' | b'L')
-            || (cause == b'-' && self.retries > 0)
+            || !matches!(cause, Cause::Normal | Cause::LocalResponse)
+            || (cause == Cause::Normal && self.retries > 0)
             || self.status >= 500
     }
 
@@ -198,7 +201,8 @@ impl Record {
             bytes_uploaded: 0,
             request_cookie: None,
             response_cookie: None,
-            termination: *b"----",
+            termination: Termination::default(),
+            cookie_states: CookieStates::default(),
             connections: [0; 4],
             retries: 0,
             redispatched: false,

@@ -9,6 +9,7 @@ use http::h2::{Connection, Malformed, Reason, Role, Settings};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::inputs::StreamProbe;
+use sample::termination::Cause;
 
 use self::supervisor::Supervisor;
 use crate::mux::{Codec, Shared, Stream};
@@ -193,8 +194,8 @@ impl Driver {
         }
     }
 
-    /// Sets the first character of the termination state of the streams that break from now on.
-    pub fn set_abort_cause(&self, cause: u8) {
+    /// Sets the termination cause of the streams that break from now on.
+    pub fn set_abort_cause(&self, cause: Cause) {
         lock(&self.shared).abort_cause = cause;
     }
 

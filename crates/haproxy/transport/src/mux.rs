@@ -28,6 +28,7 @@ use http::h2::{MAX_OUTPUT, Role, Settings};
 use http::{Head, Version};
 use proxy_io::clock::{self, Millis};
 use proxy_io::timer::Cancellation;
+use sample::termination::Cause;
 
 use crate::linger::Lingering;
 use crate::sockopt::Disconnect;
@@ -41,7 +42,7 @@ pub struct User {
     /// Wakes the task when the stream has input.
     waker: Option<Waker>,
     /// The session that serves the stream. It is cancelled when the client resets the stream, whatever it waits for.
-    cancellation: Option<Arc<dyn Cancellation>>,
+    cancellation: Option<Arc<dyn Cancellation<Cause = Cause>>>,
 }
 
 /// Counts the streams of a server connection. An epoch lasts until another client joins the connection.
@@ -94,7 +95,7 @@ pub struct Shared {
     /// How a rule has dropped the connection, without notifying the peer.
     pub(crate) dropped: Option<Disconnect>,
     /// What the sessions of broken streams are cancelled with.
-    pub(crate) abort_cause: u8,
+    pub(crate) abort_cause: Cause,
     /// When input last arrived.
     pub(crate) last_received: Millis,
     /// See [`Self::note_request`].
@@ -120,7 +121,7 @@ impl Shared {
             private: false,
             epochs: ClientEpochs::default(),
             dropped: None,
-            abort_cause: CLIENT_ABORT,
+            abort_cause: Cause::ClientAbort,
             last_received: clock::now(),
             first_unanswered: 0,
             last_progress: 0,
@@ -193,9 +194,6 @@ impl Shared {
         });
     }
 }
-
-/// The first character of the termination state of a stream that its client has reset.
-pub const CLIENT_ABORT: u8 = b'C';
 
 /// Larger frames would not fit in the smallest buffer.
 const MAX_FRAME_SIZE: u32 = 65000;

@@ -3,6 +3,7 @@
 use proxy_core::state::{Generation, ProxyState, ServerState, health};
 use proxy_io::lock::lock;
 use proxy_select::health::{Event, Order as HealthCommand};
+use sample::termination::Cause;
 
 /// A command on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +66,8 @@ pub(crate) fn execute(
         ServerCommand::Health(command) => {
             health::report_event(generation, proxy, server, Event::Order(command), None);
         }
-        ServerCommand::Shutdown => generation.process.clients.cancel_on_server(server, b'K'),
+        ServerCommand::Shutdown => {
+            generation.process.clients.cancel_on_server(server, Cause::Killed);
+        }
     }
 }

@@ -19,6 +19,7 @@ use opentelemetry_proto::tonic::trace::v1::{
 use prost::Message as _;
 use proxy_core::state::spans::{Span, SpanRequest};
 use proxy_core::state::tail::sanitize;
+use sample::termination::{Cause, Phase, Termination};
 
 const NAME: &str = "standfast";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -94,12 +95,12 @@ fn convert(span: &Span) -> proto::Span {
 
 /// `error.type`: a 5xx status, or the termination state of an exchange that was not completed. A server span with a 4xx
 /// status is no error, also if the proxy has denied the request.
-fn error_type(status: u16, termination: [u8; 2]) -> Option<String> {
-    match termination {
+fn error_type(status: u16, termination: Termination) -> Option<String> {
+    match termination.cause {
         _ if status >= 500 => Some(status.to_string()),
-        [b'-' | b'L', _] => None,
-        [b'P', phase] if status != 0 && phase != b'D' => None,
-        _ => Some(String::from_utf8_lossy(&termination).into_owned()),
+        Cause::Normal | Cause::LocalResponse => None,
+        Cause::ProxyAbort if status != 0 && termination.phase != Phase::Data => None,
+        _ => Some(termination.to_string()),
     }
 }
 
@@ -148,7 +149,7 @@ impl Attributes {
         self.text("standfast.server.name", span.server.as_deref().unwrap_or_default());
         self.ip("standfast.server.address", span.server_address);
         self.number("standfast.server.port", span.server_address.map(|it| it.port()));
-        self.text("standfast.termination_state", String::from_utf8_lossy(&span.termination));
+        self.text("standfast.termination_state", span.termination.to_string());
         self.number("standfast.retries", Some(span.retries));
         for (key, time) in [
             ("standfast.time.request_ms", span.spent.client),
@@ -188,19 +189,19 @@ mod tests {
 
     #[test]
     fn errors_are_5xx_responses_and_incomplete_exchanges() {
-        for (status, termination, expected) in [
-            (200, b"--", None),
-            (404, b"--", None),
-            (302, b"LR", None),
-            (403, b"PR", None),
-            (500, b"--", Some("500")),
-            (503, b"SC", Some("503")),
-            (200, b"SD", Some("SD")),
-            (200, b"PD", Some("PD")),
-            (408, b"cR", Some("cR")),
-            (0, b"PR", Some("PR")),
+        for (status, cause, phase, expected) in [
+            (200, Cause::Normal, Phase::None, None),
+            (404, Cause::Normal, Phase::None, None),
+            (302, Cause::LocalResponse, Phase::Request, None),
+            (403, Cause::ProxyAbort, Phase::Request, None),
+            (500, Cause::Normal, Phase::None, Some("500")),
+            (503, Cause::ServerAbort, Phase::Connect, Some("503")),
+            (200, Cause::ServerAbort, Phase::Data, Some("SD")),
+            (200, Cause::ProxyAbort, Phase::Data, Some("PD")),
+            (408, Cause::ClientTimeout, Phase::Request, Some("cR")),
+            (0, Cause::ProxyAbort, Phase::Request, Some("PR")),
         ] {
-            assert_eq!(error_type(status, *termination).as_deref(), expected);
+            assert_eq!(error_type(status, Termination { cause, phase }).as_deref(), expected);
         }
     }
 }

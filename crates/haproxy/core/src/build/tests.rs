@@ -185,7 +185,7 @@ fn a_hard_stop_distinguishes_old_sessions_from_new_ones_after_many_commands() {
     let (old, new) = (enter(1), enter(80_000));
     assert!((began..=proxy_io::clock::now()).contains(&new.since()));
     assert_eq!(clients.hard_stop(Some(40_000)), 1);
-    assert_eq!((old.cause(), new.cause()), (Some(b'K'), None));
+    assert_eq!((old.cause(), new.cause()), (Some(sample::termination::Cause::Killed), None));
 }
 
 #[test]

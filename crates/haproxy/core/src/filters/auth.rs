@@ -8,6 +8,7 @@ use haproxy_cfg::model::action::AuthRequest;
 use http::{Head, Version, h1, list, spelling, url};
 use proxy_select::hash::digest;
 use sample::Value;
+use sample::termination::{Cause, Phase, Termination};
 use sample::variables::{Name, Scope};
 
 use crate::state::ProxyState;
@@ -102,12 +103,12 @@ pub(crate) fn prepare(
 ) -> Result<Option<Arc<ProxyState>>, Abort> {
     // Requests inside a tunnel would bypass the service.
     if txn.request.method() == b"CONNECT" {
-        txn.set_termination(b"PR");
+        txn.set_termination(Cause::ProxyAbort, Phase::Request);
         return Err(txn.error(405));
     }
     // The service could authorize a different resource than the server sends.
     if !h1::is_unequivocal(&txn.request) {
-        txn.set_termination(b"PR");
+        txn.set_termination(Cause::ProxyAbort, Phase::Request);
         return Err(txn.error(400));
     }
     let generation = Arc::clone(&txn.generation);
@@ -127,7 +128,7 @@ pub(crate) fn apply(
     txn: &mut Transaction,
     service: &AuthRequest,
     back: &ProxyState,
-    outcome: Result<AuthResponse, [u8; 2]>,
+    outcome: Result<AuthResponse, Termination>,
 ) -> Result<(), Abort> {
     let status = outcome.as_ref().map_or(0, |it| it.head.status());
     let allowed = (200..300).contains(&status);
@@ -142,15 +143,16 @@ pub(crate) fn apply(
     let auth_response = match outcome {
         Ok(auth_response) => auth_response,
         Err(termination) => {
-            let why = String::from_utf8_lossy(&termination).into_owned();
-            let text =
-                format!("auth-request: no response from backend {} ({why})", back.config.name);
+            let text = format!(
+                "auth-request: no response from backend {} ({termination})",
+                back.config.name
+            );
             txn.generation.logger().event(&txn.front.config.logs, level::ERROR, &text);
             if service.continue_on_deny {
                 copy_to_request(&service.request_headers, &Head::default(), &mut txn.request);
                 return Ok(());
             }
-            txn.set_termination(&termination);
+            txn.set_termination(termination.cause, termination.phase);
             return Err(txn.error(503));
         }
     };
@@ -169,7 +171,7 @@ pub(crate) fn apply(
     }
     txn.response = auth_response.head;
     txn.count_server_status();
-    txn.set_termination(b"PR");
+    txn.set_termination(Cause::ProxyAbort, Phase::Request);
     Err(Abort::Respond(Some(auth_response.body)))
 }
 

@@ -14,6 +14,7 @@ use proxy_io::socket::Reader;
 use proxy_io::tcp::MIN_SPLICE;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
+use sample::termination::{Cause, Phase};
 
 use crate::cache::auth_path::{AuthPath, Guards};
 use crate::cache::policy::{self, Key, Purpose};
@@ -236,7 +237,7 @@ pub(crate) fn cached_response(
     record.cache = Some(Arc::clone(&cache.settings.name));
     record.server = Some("<CACHE>".into());
     (record.queue, record.connect, record.response) = (0, 0, 0);
-    txn.set_termination(b"LR");
+    txn.set_termination(Cause::LocalResponse, Phase::Request);
 
     let framing = if not_modified || head_only { Framing::None } else { object.framing };
     // A rule before `cache-store` may have removed the header. That rule runs again for each client.

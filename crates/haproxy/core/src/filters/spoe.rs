@@ -24,6 +24,7 @@ use proxy_transport::framing;
 use proxy_transport::side::Side;
 use sample::inputs::Bytes;
 use sample::record::RuleError;
+use sample::termination::Phase;
 use sample::variables::{Name, Scope};
 use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
@@ -339,7 +340,8 @@ impl Agents<'_> {
         drop(busy);
         // This is not the agent's failure: counted for `maxerrrate`, it would stop the queries for other requests.
         if response.is_err() && self.timer.cancellation().is_some() {
-            let (phase, status) = if self.is_response { (b'H', 502) } else { (b'R', 503) };
+            let (phase, status) =
+                if self.is_response { (Phase::Headers, 502) } else { (Phase::Request, 503) };
             self.txn.overrides.waiting.get_or_insert(sample::inputs::Waiting::Agent);
             self.txn.record_halt(Halt::ClientAbort, phase);
             return Err(self.txn.error(status));

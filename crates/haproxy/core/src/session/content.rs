@@ -11,6 +11,7 @@ use proxy_transport::framing;
 use proxy_transport::sockopt::Disconnect;
 use sample::Needs;
 use sample::inputs::Bytes;
+use sample::termination::{Cause, Phase};
 
 use super::Session;
 use super::http::request::RequestState;
@@ -33,8 +34,8 @@ struct ContentRules<'a> {
     deadline: Millis,
     /// No more bytes are waited for.
     is_complete: bool,
-    /// The termination state if the client has disconnected or timed out. The remaining rules run first.
-    client_failure: Option<&'static [u8; 2]>,
+    /// The termination cause if the client has disconnected or timed out. The remaining rules run first.
+    client_failure: Option<Cause>,
 }
 
 impl Session {
@@ -69,14 +70,14 @@ impl Session {
             let first = self.client.input.fill(&mut self.client.transport);
             if let Ok(read) = self.timer.within(clock::now(), first).await {
                 list.is_complete = !matches!(read, Ok(1..)) || list.is_datagram();
-                list.client_failure = read.is_err().then_some(b"CR");
+                list.client_failure = read.is_err().then_some(Cause::ClientAbort);
             }
         }
         let outcome = self.run_rules(proxy, rules, &mut list).await;
         self.txn.inspect_state = InspectState::Settled;
         match (outcome?, list.client_failure) {
-            (Outcome::Passed | Outcome::Service, Some(termination)) => {
-                self.txn.set_termination(termination);
+            (Outcome::Passed | Outcome::Service, Some(cause)) => {
+                self.txn.set_termination(cause, Phase::Request);
                 Err(Abort::Close)
             }
             (outcome, _) => Ok(outcome),
@@ -138,12 +139,12 @@ impl ContentRules<'_> {
             Ok(Ok(0)) => true,
             Ok(Ok(_)) => self.is_datagram(),
             Ok(Err(_)) => {
-                txn.set_termination(b"CR");
+                txn.set_termination(Cause::ClientAbort, Phase::Request);
                 return Err(Abort::Close);
             }
             Err(Elapsed) => {
                 let is_silent = timeout < self.deadline && txn.cancellation().is_none();
-                self.client_failure = is_silent.then_some(b"cR");
+                self.client_failure = is_silent.then_some(Cause::ClientTimeout);
                 true
             }
         };
@@ -201,7 +202,7 @@ impl RuleList for ContentRules<'_> {
             }
             InspectState::RequestComplete => {
                 session.txn.inspect_state = InspectState::Settled;
-                session.delay(self.deadline, b'R').await?;
+                session.delay(self.deadline, Phase::Request).await?;
                 session.txn.record.request = session.request_elapsed();
             }
             // Input ended, so the rule does not match.
@@ -215,13 +216,14 @@ impl RuleList for ContentRules<'_> {
         if is_denied {
             session.txn.count_front(|counters| &counters.denied_requests);
         }
-        session.txn.set_termination(if is_denied { b"PR" } else { b"LR" });
+        let cause = if is_denied { Cause::ProxyAbort } else { Cause::LocalResponse };
+        session.txn.set_termination(cause, Phase::Request);
     }
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
         let txn = &mut session.txn;
         txn.count_front(|counters| &counters.denied_requests);
-        txn.set_termination(b"PR");
+        txn.set_termination(Cause::ProxyAbort, Phase::Request);
         txn.record.request = -1;
         // A request that has reached a backend was a valid one.
         if txn.back.is_none() {
@@ -244,7 +246,7 @@ impl RuleList for ContentRules<'_> {
 
     fn after_script(&mut self, session: &mut Session, effects: ChannelChanges) -> Vec<u8> {
         if effects.is_broken {
-            (self.client_failure, self.is_complete) = (Some(b"CR"), true);
+            (self.client_failure, self.is_complete) = (Some(Cause::ClientAbort), true);
         }
         if let Some(edited) = effects.edited {
             session.client.input.replace(&edited);

@@ -19,6 +19,7 @@ use proxy_transport::mux;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
 use sample::inputs::{StreamProbe, Streams};
+use sample::termination::Cause;
 
 use self::worker::ActiveStreams;
 use super::Session;
@@ -208,7 +209,7 @@ impl Session {
         let no_client = Side::new(Transport::disconnected());
         let mut session = Self::new(txn, no_client, Timer::default(), (None, None));
         session.protocol = self.protocol;
-        session.log_malformed(b"PR", 0);
+        session.log_malformed(Cause::ProxyAbort, 0);
     }
 
     /// Creates the session for a new stream, with its request head. `None`: the stream is not served.

@@ -5,6 +5,7 @@ use std::pin::pin;
 use proxy_io::clock::{self, Millis};
 use proxy_select::stick::Data;
 use proxy_transport::side::{Gone, unless_gone};
+use sample::termination::Phase;
 
 use super::Session;
 use crate::filters::password;
@@ -40,8 +41,8 @@ impl Session {
             let Some(result) = result.filter(|_| txn.cancellation().is_none()) else {
                 // A known password does not wait, so leaving early must not make a guess free of `http_err_rate`.
                 txn.count(Data::ErrorCount, 1);
-                txn.check_cancelled(b'R')?;
-                txn.record_halt(Halt::ClientAbort, b'R');
+                txn.check_cancelled(Phase::Request)?;
+                txn.record_halt(Halt::ClientAbort, Phase::Request);
                 return Err(Abort::Close);
             };
             txn.record.password_checks.finish(check, result.ok().flatten());

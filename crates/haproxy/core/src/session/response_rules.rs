@@ -13,6 +13,7 @@ use proxy_transport::framing;
 use proxy_transport::side::Side;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::Bytes;
+use sample::termination::{Cause, Phase};
 
 use super::Session;
 use super::rule_lists::{RuleList, ScriptLimits, VisibleData};
@@ -125,7 +126,7 @@ impl ResponseRules<'_, '_> {
             return Ok(());
         }
         txn.record.response = -1;
-        txn.set_termination(b"KH");
+        txn.set_termination(Cause::Killed, Phase::Headers);
         Err(txn.error(502))
     }
 
@@ -133,7 +134,7 @@ impl ResponseRules<'_, '_> {
     async fn read_more(&mut self, session: &mut Session, is_required: bool) -> Result<(), Abort> {
         let IncomingResponse { server, up, framing } = &mut *self.incoming;
         if framing::is_broken(server.input.bytes(), *framing) {
-            session.txn.record_halt(Halt::BadServer, b'H');
+            session.txn.record_halt(Halt::BadServer, Phase::Headers);
             return Err(session.txn.error(502));
         }
         framing::merge_chunks(&mut server.input, *framing);
@@ -159,18 +160,22 @@ impl ResponseRules<'_, '_> {
             Ok(Err(halt)) => {
                 txn.record_halt(
                     halt,
-                    if self.is_http && halt == Halt::ClientAbort { b'H' } else { b'D' },
+                    if self.is_http && halt == Halt::ClientAbort {
+                        Phase::Headers
+                    } else {
+                        Phase::Data
+                    },
                 );
                 let filter = up.filter.as_ref().filter(|_| self.is_http);
                 return Err(filter.and_then(|it| it.response(txn)).unwrap_or(Abort::Close));
             }
             Err(Elapsed) if is_required => {
                 txn.record.response = -1;
-                txn.set_termination(b"sR");
+                txn.set_termination(Cause::ServerTimeout, Phase::Request);
                 return Err(txn.error(504));
             }
             Err(Elapsed) => {
-                txn.check_stream_reset(b'H')?;
+                txn.check_stream_reset(Phase::Headers)?;
                 self.is_over = true;
             }
         }
@@ -224,12 +229,13 @@ impl RuleList for ResponseRules<'_, '_> {
         if is_denied {
             session.txn.count_denied_response();
         }
-        session.txn.set_termination(if is_denied { b"PH" } else { b"LH" });
+        let cause = if is_denied { Cause::ProxyAbort } else { Cause::LocalResponse };
+        session.txn.set_termination(cause, Phase::Headers);
     }
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
         session.txn.count_denied_response();
-        session.txn.set_termination(b"PD");
+        session.txn.set_termination(Cause::ProxyAbort, Phase::Data);
         session.txn.record.response = -1;
         if disconnect != Disconnect::Reset {
             session.reject(disconnect);
@@ -276,7 +282,7 @@ impl RuleList for ResponseRules<'_, '_> {
 
     async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), Abort> {
         if self.incoming.up.is_done() {
-            return session.delay(until, b'H').await;
+            return session.delay(until, Phase::Headers).await;
         }
         session.timer.until(until).await;
         Ok(())

@@ -10,6 +10,7 @@ use proxy_io::clock::{self, NEVER};
 use sample::Origin;
 use sample::inputs::{Bytes, Inputs};
 use sample::path_forms::PathForms;
+use sample::termination::{Cause, Phase};
 
 use super::Session;
 use super::http::request::RequestState;
@@ -138,7 +139,7 @@ impl Session {
                 front
             }
             None => {
-                self.txn.set_termination(b"SC");
+                self.txn.set_termination(Cause::ServerAbort, Phase::Connect);
                 self.txn.record.request = -1;
                 return Err(self.txn.error(503));
             }
@@ -157,7 +158,7 @@ impl Session {
             || back.config.mode == Mode::Http
             || service::requested(&self.txn).is_some();
         if !is_compatible || datagrams(&back) != datagrams(&self.txn.front) {
-            self.txn.set_termination(b"IR");
+            self.txn.set_termination(Cause::InternalError, Phase::Request);
             return Err(Abort::Close);
         }
         Ok(back)
@@ -175,10 +176,10 @@ impl Session {
         body: Framing,
     ) -> Result<(Box<ServerConnection>, Option<Slot>), Abort> {
         // Rules whose wait was cancelled have not decided whether the request may pass.
-        self.txn.check_cancelled(b'R')?;
+        self.txn.check_cancelled(Phase::Request)?;
         if let Some(connection) = service::start(&mut self.txn) {
             (self.txn.record.queue, self.txn.record.connect) = (0, 0);
-            self.txn.set_termination(b"LR");
+            self.txn.set_termination(Cause::LocalResponse, Phase::Request);
             count(&self.txn.front.front.intercepted);
             self.txn.log_step(Origin::Connect);
             return Ok((connection, None));

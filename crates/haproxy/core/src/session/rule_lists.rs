@@ -15,6 +15,7 @@ use proxy_transport::side::{Gone, unless_gone};
 use proxy_transport::sockopt::Disconnect;
 use proxy_transport::transport::Transport;
 use sample::inputs::{Bytes, Waiting};
+use sample::termination::{Cause, Phase};
 
 use super::{ClientProtocol, Session};
 use crate::filters::script::action::{self, ChannelChanges, Inspection};
@@ -111,7 +112,7 @@ pub(super) trait RuleList {
 
     /// `pause`
     async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), Abort> {
-        session.delay(until, b'R').await
+        session.delay(until, Phase::Request).await
     }
 
     /// Until when `do-resolve` waits.
@@ -242,10 +243,10 @@ impl Session {
         let deadline = deadline.unwrap_or(clock::NEVER);
         let resolving = resolve::do_resolve(action, name, deadline, &mut self.txn, &mut self.timer);
         if unless_gone(client, resolving).await.is_none() {
-            self.txn.record_halt(Halt::ClientAbort, b'R');
+            self.txn.record_halt(Halt::ClientAbort, Phase::Request);
             return Err(Abort::Close);
         }
-        self.txn.check_cancelled(b'R')
+        self.txn.check_cancelled(Phase::Request)
     }
 
     /// Holds the request for `timeout tarpit`, then denies it.
@@ -253,7 +254,7 @@ impl Session {
         let started = clock::now();
         self.txn.count_denied_request(proxy);
         self.txn.count(Data::ErrorCount, 1);
-        self.txn.set_termination(b"PT");
+        self.txn.set_termination(Cause::ProxyAbort, Phase::Tarpit);
         if let Transport::Multiplexed(stream) = &self.client.transport {
             stream.ignore_body();
         }

@@ -9,6 +9,7 @@ use haproxy_cfg::model::spoe::Event;
 use http::Head;
 use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
+use sample::termination::{Cause, Phase, Termination};
 use sample::{Needs, Origin};
 
 use super::Session;
@@ -70,7 +71,7 @@ impl Session {
 
     /// Whether a rule has rejected the connection, and no script has sent the client a response.
     fn is_rejected(&self) -> bool {
-        self.txn.record.termination.starts_with(b"PR")
+        self.txn.record.termination == Termination::new(Cause::ProxyAbort, Phase::Request)
             && self.txn.front.config.mode != Mode::Udp
             && !script::has_responded(&self.txn)
     }
@@ -164,13 +165,13 @@ impl Session {
             // A timeout is the normal end of a UDP session.
             Err(Halt::ClientTimeout | Halt::ServerTimeout) if back.config.mode == Mode::Udp => {}
             Err(halt @ (Halt::ClientTimeout | Halt::ServerTimeout)) => {
-                self.txn.record_halt(halt, b'D');
+                self.txn.record_halt(halt, Phase::Data);
                 if halt == Halt::ServerTimeout {
                     self.flush_client().await;
                 }
                 self.client.transport.send_close_notify();
             }
-            Err(halt) => self.txn.record_halt(halt, b'D'),
+            Err(halt) => self.txn.record_halt(halt, Phase::Data),
             Ok(()) => connection.has_uploaded = true,
         }
         if self.txn.front.config.options.no_linger {

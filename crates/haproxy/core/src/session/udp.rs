@@ -8,6 +8,7 @@ use haproxy_cfg::model::proxy::Mode;
 use proxy_io::clock::{self, Millis, NEVER};
 use proxy_io::timer::Cancellation as _;
 use proxy_transport::transport::Transport;
+use sample::termination::Cause;
 
 use super::Session;
 use crate::pool::spec::{ConnectAddress, ConnectSpec};
@@ -83,9 +84,9 @@ impl UdpWatch {
                 || would_ban(&front.session_rules, &old.session_rules, txn)
         });
         if is_banned {
-            handle.cancel(b'K');
+            handle.cancel(Cause::Killed);
         } else if !is_usable {
-            handle.cancel(b'D');
+            handle.cancel(Cause::ServerDown);
         }
     }
 }

@@ -9,6 +9,7 @@ use control::proxy::Nature;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::record::Record;
+use sample::termination::{Cause, Phase, Termination};
 use sorting::Arrange as _;
 
 use super::outage::Outage;
@@ -41,7 +42,8 @@ struct FailureHistory {
 
 #[derive(Debug)]
 struct Kind {
-    termination: [u8; 2],
+    /// `None`: a failed handshake, which has no termination state.
+    termination: Option<Termination>,
     reason: String,
     nature: Nature,
     count: u64,
@@ -89,23 +91,22 @@ pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
     let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
     if !has_backend {
         Nature::Stray
-    } else if is_tunnel && record.termination.starts_with(b"sD") {
+    } else if is_tunnel && record.termination == Termination::new(Cause::ServerTimeout, Phase::Data)
+    {
         Nature::Idle
     } else {
         Nature::Fault
     }
 }
 
-/// A failed handshake has no termination state.
-const HANDSHAKE: [u8; 2] = *b"  ";
-
 impl Failures {
     /// Records a session's termination state if it is a failure. Client aborts and intended results of rules are not.
-    pub(crate) fn session_ended(&self, termination: [u8; 2], nature: Nature) {
-        if matches!(termination[0], b'S' | b's' | b'R' | b'I')
-            || matches!(&termination, b"PC" | b"PH")
+    pub(crate) fn session_ended(&self, termination: Termination, nature: Nature) {
+        let Termination { cause, phase } = termination;
+        if cause.is_server_or_proxy_error()
+            || matches!((cause, phase), (Cause::ProxyAbort, Phase::Connect | Phase::Headers))
         {
-            self.record(termination, String::new(), nature);
+            self.record(Some(termination), String::new(), nature);
         }
     }
 
@@ -134,7 +135,7 @@ impl Failures {
                 )
             );
             let nature = if is_rejected { Nature::Fault } else { Nature::Stray };
-            self.record(HANDSHAKE, proxy_transport::tls::describe_client_error(error), nature);
+            self.record(None, proxy_transport::tls::describe_client_error(error), nature);
         }
     }
 
@@ -161,7 +162,7 @@ impl Failures {
         }
     }
 
-    fn record(&self, termination: [u8; 2], reason: String, nature: Nature) {
+    fn record(&self, termination: Option<Termination>, reason: String, nature: Nature) {
         let now = clock::now();
         let history = &mut *lock(&self.0);
         history.kinds.retain(|kind| now.saturating_sub(kind.last) < EXPIRY);
@@ -202,16 +203,18 @@ impl Failures {
         let recent = history.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < EXPIRY);
         let mut all: Vec<_> = recent
             .map(|kind| proxy::Failures {
-                ended: String::from_utf8_lossy(&kind.termination).trim().to_owned(),
+                ended: kind.termination.map(|it| it.to_string()).unwrap_or_default(),
                 reason: match kind.termination {
-                    [b'S', b'C'] => history.connect_error.clone(),
+                    Some(Termination { cause: Cause::ServerAbort, phase: Phase::Connect }) => {
+                        history.connect_error.clone()
+                    }
                     _ => kind.reason.clone(),
                 },
                 nature: kind.nature,
                 count: kind.count,
                 recent: failed(kind),
                 among: match kind.termination {
-                    HANDSHAKE => handshakes + failed(kind),
+                    None => handshakes + failed(kind),
                     // The failed requests may have started before the period.
                     _ => requests.max(failed(kind)),
                 },
@@ -231,8 +234,16 @@ mod tests {
     #[test]
     fn failures_are_counted_by_kind_and_intended_terminations_are_not() {
         let failures = Failures::default();
-        for termination in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
-            failures.session_ended(*termination, Nature::Fault);
+        for (cause, phase) in [
+            (Cause::ServerTimeout, Phase::Headers),
+            (Cause::ServerAbort, Phase::Connect),
+            (Cause::ServerTimeout, Phase::Headers),
+            (Cause::Normal, Phase::None),
+            (Cause::ClientAbort, Phase::Data),
+            (Cause::ProxyAbort, Phase::Request),
+            (Cause::LocalResponse, Phase::Request),
+        ] {
+            failures.session_ended(Termination { cause, phase }, Nature::Fault);
         }
         failures.handshake_failed(&ErrorKind::UnexpectedEof.into());
         failures.connect_failed(&std::io::Error::other("its certificate has expired"));
@@ -249,14 +260,15 @@ mod tests {
     fn earlier_traffic_hides_no_outage() {
         let failures = Failures::default();
         let totals = |requests| Totals { requests, handshakes: 0 };
+        let aborted = Termination::new(Cause::ServerAbort, Phase::Headers);
         let share =
             |requests| failures.current(totals(requests)).pop().map(|it| (it.recent, it.among));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         failures.next_period(totals(1000));
         assert_eq!(share(1000), Some((1, 1000)));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         failures.next_period(totals(1001));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         assert_eq!(share(1002), Some((2, 2)));
     }
 
@@ -275,8 +287,8 @@ mod tests {
     fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
         let is_idle = |http, status, bytes_read| {
             let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
-            nature(&Record { termination: *b"sD--", status, bytes_read, ..new }, true)
-                == Nature::Idle
+            let termination = Termination::new(Cause::ServerTimeout, Phase::Data);
+            nature(&Record { termination, status, bytes_read, ..new }, true) == Nature::Idle
         };
         assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
         assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));

@@ -15,6 +15,7 @@ use proxy_select::health::{
     Cause, Change, Event, Health, Order, Outcome, Settings, State, Status, Tail, Verdict, View,
 };
 use proxy_select::select::Usable;
+use sample::termination;
 
 use super::log::level;
 use super::{Generation, ProxyState, ServerState, time};
@@ -228,7 +229,11 @@ pub fn handle_event(
         }
         match change {
             Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
-                generation.process.clients.cancel_on_server_since(server, b'D', since());
+                generation.process.clients.cancel_on_server_since(
+                    server,
+                    termination::Cause::ServerDown,
+                    since(),
+                );
             }
             // Only if the clients will find a server that is not a backup.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
@@ -237,7 +242,11 @@ pub fn handle_event(
                     && pool.active > 0 =>
             {
                 for backup in proxy.servers.iter().filter(|other| other.config.backup) {
-                    generation.process.clients.cancel_on_server_since(backup, b'U', since());
+                    generation.process.clients.cancel_on_server_since(
+                        backup,
+                        termination::Cause::ServerUp,
+                        since(),
+                    );
                 }
             }
             Change::CheckSoon => server.checks.check_soon.notify_one(),

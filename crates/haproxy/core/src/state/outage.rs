@@ -5,6 +5,7 @@
 use control::proxy;
 use proxy_io::clock::Millis;
 use sample::record::Record;
+use sample::termination::{Cause, Phase};
 
 /// The minimum duration of a window.
 const SUSTAINED: Millis = 5000;
@@ -15,10 +16,14 @@ const EXPIRY: Millis = 60_000;
 
 /// Whether the client got status 500 or above, or no response because of a server or a shortage.
 pub(crate) fn has_failed(record: &Record) -> bool {
-    match record.termination {
+    match (record.termination.cause, record.termination.phase) {
         // The status of a tarpit is 500 by default.
-        [b'P', b'T', ..] => false,
-        [b'S' | b's' | b'R' | b'I', b'Q' | b'C' | b'H', ..] => true,
+        (Cause::ProxyAbort, Phase::Tarpit) => false,
+        (cause, Phase::Queue | Phase::Connect | Phase::Headers)
+            if cause.is_server_or_proxy_error() =>
+        {
+            true
+        }
         _ => record.status >= 500,
     }
 }
@@ -61,7 +66,7 @@ impl Outage {
         self.last_failure = now;
         self.cause.status = record.status;
         self.cause.ended.clear();
-        self.cause.ended.extend(record.termination[..2].iter().map(|it| char::from(*it)));
+        self.cause.ended.extend(record.termination.letters().map(char::from));
     }
 
     /// The outage, if more than half of the requests in the shortest complete window have failed.
@@ -81,11 +86,13 @@ impl Outage {
 
 #[cfg(test)]
 mod tests {
+    use sample::termination::Termination;
+
     use super::*;
 
-    fn record(termination: &[u8; 4], status: u16) -> Record {
+    fn record(termination: Termination, status: u16) -> Record {
         let new = Record::new("web".into(), std::time::UNIX_EPOCH, true);
-        Record { termination: *termination, status, ..new }
+        Record { termination, status, ..new }
     }
 
     #[derive(Default)]
@@ -101,7 +108,11 @@ mod tests {
             for outcome in pattern.chars().cycle().take(count) {
                 self.requests += 1;
                 if outcome == 'x' {
-                    self.outage.count(&record(b"----", 500), self.requests, self.now);
+                    self.outage.count(
+                        &record(Termination::default(), 500),
+                        self.requests,
+                        self.now,
+                    );
                 }
                 self.now += gap;
             }
@@ -138,18 +149,19 @@ mod tests {
 
     #[test]
     fn denials_client_aborts_and_idle_tunnels_are_no_failures() {
-        for (termination, status, expected) in [
-            (b"----", 500, true),
-            (b"SC--", 0, true),
-            (b"sH--", 504, true),
-            (b"LR--", 503, true),
-            (b"----", 404, false),
-            (b"PR--", 403, false),
-            (b"PT--", 500, false),
-            (b"CD--", 200, false),
-            (b"sD--", 101, false),
+        for (cause, phase, status, expected) in [
+            (Cause::Normal, Phase::None, 500, true),
+            (Cause::ServerAbort, Phase::Connect, 0, true),
+            (Cause::ServerTimeout, Phase::Headers, 504, true),
+            (Cause::LocalResponse, Phase::Request, 503, true),
+            (Cause::Normal, Phase::None, 404, false),
+            (Cause::ProxyAbort, Phase::Request, 403, false),
+            (Cause::ProxyAbort, Phase::Tarpit, 500, false),
+            (Cause::ClientAbort, Phase::Data, 200, false),
+            (Cause::ServerTimeout, Phase::Data, 101, false),
         ] {
-            assert_eq!(has_failed(&record(termination, status)), expected, "{termination:?}");
+            let termination = Termination { cause, phase };
+            assert_eq!(has_failed(&record(termination, status)), expected, "{termination}");
         }
     }
 }

@@ -17,6 +17,7 @@ use control::overrides::{Action, Effect, Override, ServerState as Listed, Target
 use proxy_io::lock::lock;
 use proxy_select::health::{Event, Hold};
 use proxy_select::select::Usable;
+use sample::termination::Cause;
 
 use super::log::level;
 use super::{Generation, ProxyState, ServerState, health};
@@ -278,7 +279,7 @@ impl Records {
 
     fn close_overdue(&self, generation: &Generation, server: &ServerState, effect: &Effect) {
         if self.is_overdue(effect) {
-            generation.process.clients.cancel_on_server(server, b'K');
+            generation.process.clients.cancel_on_server(server, Cause::Killed);
         }
     }
 

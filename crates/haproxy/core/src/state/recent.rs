@@ -21,6 +21,7 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
 use sample::record::Record;
+use sample::termination::Phase;
 use sorting::Arrange as _;
 
 use super::Generation;
@@ -195,7 +196,7 @@ impl Minute {
         let status = Some(record.status).filter(|it| *it != 0);
         let server_status = (kind == Kind::ServerError).then_some(record.server_status);
         let (backend, server) = (record.backend.as_deref(), record.server.as_deref());
-        let termination = &record.termination[..2];
+        let termination = &record.termination.letters()[..];
         let key = (server, backend, &*record.frontend, kind, [status, server_status], termination);
         let index = match self.find(key) {
             Ok(index) => {
@@ -208,7 +209,7 @@ impl Minute {
                     kind,
                     status,
                     server_status,
-                    termination: String::from_utf8_lossy(termination).into_owned(),
+                    termination: record.termination.to_string(),
                     frontend: record.frontend.to_string(),
                     backend: backend.map(str::to_owned),
                     server: server.map(str::to_owned),
@@ -386,7 +387,7 @@ fn classify(record: &Record, spent: Spent) -> Option<Kind> {
     let is_tunnel = || {
         record.status == 101 || method_and_target(record).is_some_and(|(it, _)| it == b"CONNECT")
     };
-    let is_tarpit = record.termination[1] == b'T';
+    let is_tarpit = record.termination.phase == Phase::Tarpit;
     if record.server_status >= 500 && is_server() {
         Some(Kind::ServerError)
     } else if has_failed(record) {

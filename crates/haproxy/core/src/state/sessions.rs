@@ -12,6 +12,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
 use rustc_hash::FxHashSet;
+use sample::termination::Cause;
 use sorting::Arrange as _;
 
 use super::draining::DrainState;
@@ -73,7 +74,7 @@ pub struct SessionHandle {
     pub thread: u16,
     /// [`ACTIVE`], [`RELOAD_PENDING`], [`HAS_OLD_STREAMS`], [`CLOSING`] or [`ENDED`].
     state: AtomicU8,
-    /// Why the request is cancelled, as the first character of a termination state; 0: it is not. May include
+    /// Why the request is cancelled, as the letter of a [`Cause`]; 0: it is not. May include
     /// [`WITH_SERVER`].
     cancellation: AtomicU8,
     waker: OnceLock<Waker>,
@@ -230,17 +231,17 @@ impl SessionList {
         let all =
             self.matching(|it| it.target() != 0 && before.is_none_or(|before| it.is_older(before)));
         // The youngest first, so that a queued session does not get the slot of a cancelled one.
-        all.iter().rev().for_each(|handle| handle.cancel(b'K'));
+        all.iter().rev().for_each(|handle| handle.cancel(Cause::Killed));
         all.len()
     }
 
-    /// Cancels all current sessions of a server. `cause` is the first character of the termination state.
-    pub fn cancel_on_server(&self, server: &ServerState, cause: u8) {
+    /// Cancels all current sessions of a server.
+    pub fn cancel_on_server(&self, server: &ServerState, cause: Cause) {
         self.cancel_on_server_since(server, cause, 0);
     }
 
     /// Like `cancel_on_server`, but spares sessions of generations before `first`.
-    pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: u8, first: u64) {
+    pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: Cause, first: u64) {
         let at = server.identity();
         let is_affected =
             |it: &SessionHandle| it.target() == at && (first == 0 || !it.is_older(first));
@@ -419,8 +420,8 @@ impl SessionHandle {
     }
 
     /// Cancels the request because of its server, unless it is already cancelled.
-    fn cancel_with_server(&self, cause: u8) {
-        let cancellation = cause | WITH_SERVER;
+    fn cancel_with_server(&self, cause: Cause) {
+        let cancellation = cause as u8 | WITH_SERVER;
         let _ = self.cancellation.compare_exchange(
             0,
             cancellation,
@@ -443,17 +444,22 @@ impl SessionHandle {
 }
 
 impl Cancellation for SessionHandle {
-    fn cancel(&self, cause: u8) {
-        self.cancellation.store(cause, Ordering::Relaxed);
+    type Cause = Cause;
+
+    fn cancel(&self, cause: Cause) {
+        self.cancellation.store(cause as u8, Ordering::Relaxed);
         self.wake();
     }
 
-    fn cause(&self) -> Option<u8> {
-        Some(self.cancellation.load(Ordering::Relaxed) & !WITH_SERVER).filter(|cause| *cause != 0)
+    fn cause(&self) -> Option<Cause> {
+        match self.cancellation.load(Ordering::Relaxed) {
+            0 => None,
+            stored => Cause::from_letter(stored & !WITH_SERVER),
+        }
     }
 
     fn poll_cancelled(&self, context: &Context<'_>) -> bool {
         self.register_waker(context);
-        self.cause().is_some()
+        self.cancellation.load(Ordering::Relaxed) != 0
     }
 }

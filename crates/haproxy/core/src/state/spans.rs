@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use control::requests::Spent;
 use http::Version;
 use proxy_io::lock::lock;
+use sample::termination::Termination;
 use sample::trace_context::TraceContext;
 use tokio::sync::Notify;
 
@@ -38,8 +39,7 @@ pub struct Span {
     pub server_address: Option<SocketAddr>,
     /// The logged status; 0: none.
     pub status: u16,
-    /// The termination state: cause and phase.
-    pub termination: [u8; 2],
+    pub termination: Termination,
     /// The number of retries.
     pub retries: u32,
     /// The first of the attempts that were retried.

@@ -13,6 +13,7 @@ use control::requests::{Batch, Choice, Passed, Spent};
 use sample::inputs::Inputs;
 use sample::pattern::Net;
 use sample::record::Record;
+use sample::termination::Phase;
 use sample::{Compiler, Condition, Holds, Needs, NoFiles};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -216,12 +217,12 @@ pub(crate) fn time_spent(record: &Record) -> Spent {
     let mut times = known.map(|time| time.max(0) as u64);
     let total = (total.max(0) as u64).max(times.iter().sum());
     // The phase in which the request ended gets the remaining time.
-    times[match record.termination[1] {
-        b'R' => 0,
-        b'Q' | b'T' => 1,
-        b'C' => 2,
-        b'H' => 3,
-        _ => 4,
+    times[match record.termination.phase {
+        Phase::Request => 0,
+        Phase::Queue | Phase::Tarpit => 1,
+        Phase::Connect => 2,
+        Phase::Headers => 3,
+        Phase::Data | Phase::None => 4,
     }] += total - times.iter().sum::<u64>();
     let [client, queue, connect, server, transfer] = times;
     Spent { client, queue, connect, server, transfer, total }
@@ -240,6 +241,7 @@ fn tail_entry(record: &Record, spent: Spent, values: bool) -> Passed {
 pub(super) fn entry_without_target(record: &Record, spent: Spent) -> Passed {
     let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = if record.http { record.requested } else { record.accepted };
+    let letters = record.termination.letters_with(record.cookie_states);
     let state_length = if record.http { 4 } else { 2 };
     Passed {
         time: Timestamp::from_micros(since(started).as_micros() as u64),
@@ -250,7 +252,7 @@ pub(super) fn entry_without_target(record: &Record, spent: Spent) -> Passed {
         backend: record.backend.as_ref().map(ToString::to_string),
         server: record.server.as_ref().map(ToString::to_string),
         status: Some(record.status).filter(|status| *status != 0),
-        termination: String::from_utf8_lossy(&record.termination[..state_length]).into_owned(),
+        termination: String::from_utf8_lossy(&letters[..state_length]).into_owned(),
         spent,
         bytes_in: record.bytes_uploaded,
         bytes_out: record.bytes_read,
@@ -347,6 +349,7 @@ mod tests {
     use std::path::PathBuf;
 
     use haproxy_cfg::{Memory, Options};
+    use sample::termination::{Cause, Termination};
 
     use super::*;
     use crate::state::Process;
@@ -371,7 +374,7 @@ mod tests {
         record.request_line = Some(line.as_bytes().to_vec());
         (record.status, record.backend) = (status, Some("api".into()));
         (record.request, record.queue, record.connect, record.active) = (1, 0, 2, 5003);
-        record.termination = *b"sH--";
+        record.termination = Termination::new(Cause::ServerTimeout, Phase::Headers);
         txn
     }
 

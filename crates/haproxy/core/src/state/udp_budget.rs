@@ -11,6 +11,7 @@ use proxy_io::lock::lock;
 use proxy_io::memory;
 use proxy_io::timer::Cancellation as _;
 use proxy_io::udp::FlowState;
+use sample::termination::Cause;
 
 use super::sessions::SessionHandle;
 use super::{Generation, Process, ProxyState};
@@ -90,7 +91,7 @@ fn close_idlest(ranking: &mut Ranking, keep: usize) {
     {
         let last_active = entry.flow.last_active();
         if last_active == rank || moves_left == 0 {
-            entry.handle.cancel(b'K');
+            entry.handle.cancel(Cause::Killed);
         } else {
             moves_left -= 1;
             entry.rank.store(last_active, Relaxed);

@@ -144,10 +144,11 @@ impl Transaction {
         for counters in [back, server].into_iter().flatten().filter(|_| served) {
             counters.times.add([record.queue, record.connect, record.response, total]);
         }
-        let [cause, phase, ..] = record.termination;
         let failures = &server.or(back).unwrap_or(&self.front.front).failures;
-        failures
-            .session_ended([cause, phase], crate::state::failures::nature(record, back.is_some()));
+        failures.session_ended(
+            record.termination,
+            crate::state::failures::nature(record, back.is_some()),
+        );
         if crate::state::outage::has_failed(record) {
             // A backend without servers, such as one for unknown hosts, may exist in order to refuse.
             let with_servers = self.back.as_ref().filter(|back| back.config.expects_servers());

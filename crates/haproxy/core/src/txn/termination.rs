@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::proxy::Mode;
 use proxy_io::timer::Cancellation as _;
-use proxy_transport::mux::CLIENT_ABORT;
 use proxy_transport::side::Gone;
+use sample::termination::{Cause, Phase, Termination};
 
 use super::Transaction;
 use super::local_response::Body;
@@ -38,41 +38,40 @@ pub(crate) enum Halt {
 }
 
 impl Transaction {
-    /// Why the request was cancelled from outside, as the first character of its termination state.
+    /// Why the request was cancelled from outside, if it was.
     #[inline]
-    pub(crate) fn cancellation(&self) -> Option<u8> {
+    pub(crate) fn cancellation(&self) -> Option<Cause> {
         self.handle.as_ref()?.cause()
     }
 
     /// Whether the client has reset its stream, and so wants no response.
     pub(crate) fn is_stream_reset(&self) -> bool {
-        self.cancellation() == Some(CLIENT_ABORT)
+        self.cancellation() == Some(Cause::ClientAbort)
     }
 
-    /// Sets the termination state for the log: cause and phase.
-    pub(crate) fn set_termination(&mut self, &[cause, phase]: &[u8; 2]) {
+    /// Sets the termination state for the log. A cancellation takes precedence over `cause`.
+    pub(crate) fn set_termination(&mut self, cause: Cause, phase: Phase) {
         let cancellation = self.cancellation();
         let record = &mut self.record;
-        let termination = match cancellation {
+        let (cause, phase) = match cancellation {
             // Keep `LR`: health checks read only the start of a report.
             None if self.is_report => return,
-            None => [cause, phase],
+            None => (cause, phase),
             // As in HAProxy, also while the response head is awaited.
-            Some(CLIENT_ABORT) if record.connect >= 0 => *b"CD",
-            Some(cause) => [cause, if record.http { phase } else { b'-' }],
+            Some(Cause::ClientAbort) if record.connect >= 0 => (Cause::ClientAbort, Phase::Data),
+            Some(cause) => (cause, if record.http { phase } else { Phase::None }),
         };
-        record.termination[..2].copy_from_slice(&termination);
+        record.termination = Termination { cause, phase };
     }
 
-    /// Counts an exchange that ended early, and sets its termination state. `phase` is `D` during data, `H` before the
-    /// response.
-    pub(crate) fn record_halt(&mut self, halt: Halt, phase: u8) {
+    /// Counts an exchange that ended early, and sets its termination state.
+    pub(crate) fn record_halt(&mut self, halt: Halt, phase: Phase) {
         let cause = match halt {
-            Halt::ClientAbort => b'C',
-            Halt::ServerAbort => b'S',
-            Halt::BadClient | Halt::BadServer => b'P',
-            Halt::ClientTimeout => b'c',
-            Halt::ServerTimeout => b's',
+            Halt::ClientAbort => Cause::ClientAbort,
+            Halt::ServerAbort => Cause::ServerAbort,
+            Halt::BadClient | Halt::BadServer => Cause::ProxyAbort,
+            Halt::ClientTimeout => Cause::ClientTimeout,
+            Halt::ServerTimeout => Cause::ServerTimeout,
         };
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);
@@ -84,7 +83,7 @@ impl Transaction {
                 Halt::ClientAbort | Halt::ClientTimeout => count(&counters.client_aborts),
                 Halt::BadClient => {}
                 Halt::ServerAbort | Halt::ServerTimeout | Halt::BadServer => {
-                    if phase == b'D' && halt != Halt::BadServer {
+                    if phase == Phase::Data && halt != Halt::BadServer {
                         count(&counters.server_aborts);
                         if halt == Halt::ServerAbort {
                             count(&counters.response_errors);
@@ -99,7 +98,7 @@ impl Transaction {
             self.count_front(|counters| &counters.request_errors);
             self.count(proxy_select::stick::Data::GlitchCount, 1);
         }
-        self.set_termination(&[cause, phase]);
+        self.set_termination(cause, phase);
     }
 
     /// Ends the request with the page of a status.
@@ -114,7 +113,7 @@ impl Transaction {
     ///
     /// # Errors
     /// The session is cancelled, and ends in this phase.
-    pub(crate) fn check_cancelled(&mut self, phase: u8) -> Result<(), Abort> {
+    pub(crate) fn check_cancelled(&mut self, phase: Phase) -> Result<(), Abort> {
         if self.cancellation().is_none() {
             return Ok(());
         }
@@ -126,7 +125,7 @@ impl Transaction {
     ///
     /// # Errors
     /// The stream is reset, and ends in this phase. Later rules would rely on data that was not waited for.
-    pub(crate) fn check_stream_reset(&mut self, phase: u8) -> Result<(), Abort> {
+    pub(crate) fn check_stream_reset(&mut self, phase: Phase) -> Result<(), Abort> {
         if self.is_stream_reset() { self.check_cancelled(phase) } else { Ok(()) }
     }
 
@@ -155,7 +154,7 @@ impl Transaction {
     /// Records that the proxy responds itself (`LR`). Without a backend, the frontend counts the request as
     /// intercepted.
     pub(crate) fn mark_local_response(&mut self) {
-        self.set_termination(b"LR");
+        self.set_termination(Cause::LocalResponse, Phase::Request);
         if self.back.is_none() {
             count(&self.front.front.intercepted);
         }

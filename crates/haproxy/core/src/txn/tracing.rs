@@ -125,7 +125,6 @@ impl Transaction {
     #[cold]
     fn close_span(&self, open: OpenSpan) {
         let record = &self.record;
-        let [cause, phase, ..] = record.termination;
         self.generation.process.extension::<SpanQueue>().push(Box::new(Span {
             duration: open.elapsed(),
             request: open.request,
@@ -136,7 +135,7 @@ impl Transaction {
             server: record.server.clone(),
             server_address: record.server_address,
             status: record.status,
-            termination: [cause, phase],
+            termination: record.termination,
             retries: record.retries,
             failed_attempts: open.failed_attempts,
         }));

@@ -5,6 +5,7 @@ use http::Head;
 use http::cache_control::{Directive, directives};
 use proxy_io::clock;
 use sample::raw;
+use sample::termination::{RequestCookie, ResponseCookie};
 
 use super::affinity::{Affinity, AffinityReason, PersistRule, is_up};
 use crate::state::ProxyState;
@@ -56,40 +57,40 @@ impl<'a> Value<'a> {
         Self { id, last: date(), first: date() }
     }
 
-    /// The flag for the termination state, if the cookie is beyond `maxidle` or `maxlife`.
-    fn expired(&self, cookie: &Cookie) -> Option<u8> {
+    /// The cookie's state, if it is beyond `maxidle` or `maxlife`.
+    fn expired(&self, cookie: &Cookie) -> Option<RequestCookie> {
         let over = |limit: Option<std::time::Duration>, date: Option<u64>| {
             limit.is_some_and(|limit| age(date).is_some_and(|age| age > limit.as_secs()))
         };
         if over(cookie.max_idle, self.last) {
-            return Some(b'E');
+            return Some(RequestCookie::Expired);
         }
-        over(cookie.max_life, self.first).then_some(b'O')
+        over(cookie.max_life, self.first).then_some(RequestCookie::Old)
     }
 }
 
-/// Whether the cookie is more than read: responses may be changed, and the termination state has flags for it.
+/// Whether the cookie is more than read: responses may be changed, and the log shows its state.
 pub(crate) fn is_managed(cookie: &Cookie) -> bool {
     cookie.mode != CookieMode::Passive || cookie.indirect
 }
 
 /// Reads a request's cookie, and removes it if servers must not see it. The cookie selects the server, unless a rule
-/// has. Returns its dates, and the flag for the termination state.
+/// has. Returns its dates, and its state for the log.
 pub(crate) fn read(
     cookie: &Cookie,
     proxy: &ProxyState,
     affinity: &mut Affinity,
     request: &mut Head,
-) -> (CookieDates, u8) {
+) -> (CookieDates, RequestCookie) {
     let dated = cookie.max_idle.is_some() || cookie.max_life.is_some();
     let undated = CookieDates { first: None, refresh: dated };
     let Some(value) = best_value(cookie, proxy, affinity, request).map(<[u8]>::to_vec) else {
-        return (undated, b'N');
+        return (undated, RequestCookie::Absent);
     };
     hide(cookie, request);
     let value = Value::read(cookie, &value);
-    if let Some(flag) = value.expired(cookie) {
-        return (undated, flag);
+    if let Some(state) = value.expired(cookie) {
+        return (undated, state);
     }
     let Value { id, last, first } = value;
     let refresh = (cookie.max_idle.is_some() != last.is_some())
@@ -97,14 +98,21 @@ pub(crate) fn read(
         || (cookie.max_idle.is_some() && age(last).is_some_and(|age| age >= 4));
     let dates = CookieDates { first, refresh };
     if affinity.server.is_some() || affinity.rule == Some(PersistRule::Ignore) {
-        return (dates, b'U');
+        return (dates, RequestCookie::Unused);
     }
     // Several servers may share a value: take the first usable one.
     let mut named = matching_servers(cookie, proxy, id);
-    let Some(first) = named.next() else { return (dates, b'I') };
+    let Some(first) = named.next() else { return (dates, RequestCookie::Invalid) };
     let server = std::iter::once(first).chain(named).find(|&index| affinity.can_use(proxy, index));
     affinity.server = server.map(|index| (index, AffinityReason::Cookie));
-    (dates, if server.is_some_and(|index| is_up(proxy, index)) { b'V' } else { b'D' })
+    (
+        dates,
+        if server.is_some_and(|index| is_up(proxy, index)) {
+            RequestCookie::Valid
+        } else {
+            RequestCookie::Down
+        },
+    )
 }
 
 /// The indexes of the servers whose cookie is `id`.
@@ -187,17 +195,16 @@ fn rewrite_headers(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> O
     }
 }
 
-/// Sets, changes or removes the cookie of a response. `id` is the server's cookie value. Returns the flag for the
-/// termination state.
+/// Sets, changes or removes the cookie of a response. `id` is the server's cookie value. Returns its state for the log.
 pub(crate) fn write(
     cookie: &Cookie,
     (dates, affinity): (CookieDates, Affinity),
     id: Option<&str>,
     request: &Head,
     response: &mut Head,
-) -> u8 {
+) -> ResponseCookie {
     if affinity.rule == Some(PersistRule::Ignore) {
-        return b'N';
+        return ResponseCookie::Absent;
     }
     let name = &*raw::show(cookie.name.as_bytes());
     let ours = |(header, line): (&[u8], &[u8])| {
@@ -205,15 +212,15 @@ pub(crate) fn write(
             && http::cookie::set_cookie(line).is_some_and(|set| set.name == name)
     };
     let stays = affinity.server.is_some();
-    let mut flag = b'N';
+    let mut state = ResponseCookie::Absent;
     if response.fields().any(ours) {
-        flag = b'P';
+        state = ResponseCookie::Provided;
         match (cookie.mode, id) {
-            _ if cookie.preserve => return flag,
+            _ if cookie.preserve => return state,
             // The server's own cookie of this name would conflict with ours.
             (mode, _) if mode == CookieMode::Insert || stays && cookie.indirect => {
                 response.retain(|header, line| !ours((header, line)));
-                flag = b'D';
+                state = ResponseCookie::Deleted;
             }
             (CookieMode::Rewrite | CookieMode::Prefix, Some(id)) => {
                 let id = &*raw::show(id.as_bytes());
@@ -228,7 +235,7 @@ pub(crate) fn write(
                 for header in SET_COOKIE_HEADERS {
                     rewrite_headers(response, header, new);
                 }
-                flag = b'R';
+                state = ResponseCookie::Rewritten;
             }
             // The server has no cookie value, or this mode rewrites nothing.
             _ => {}
@@ -238,7 +245,7 @@ pub(crate) fn write(
         || (stays && !dates.refresh)
         || (cookie.post_only && request.original_method() != b"POST")
     {
-        return flag;
+        return state;
     }
     let mut line = format!("{}={}", cookie.name, id.unwrap_or_default());
     if id.is_none() {
@@ -271,7 +278,7 @@ pub(crate) fn write(
     if cacheable {
         response.add(b"cache-control", b"private");
     }
-    if stays && id.is_some() { b'U' } else { b'I' }
+    if stays && id.is_some() { ResponseCookie::Updated } else { ResponseCookie::Inserted }
 }
 
 /// Whether a shared cache may store this response, and so give our cookie to other clients.

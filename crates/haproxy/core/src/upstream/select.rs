@@ -14,6 +14,7 @@ use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::tls;
 use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
+use sample::termination::{Cause, Phase, RequestCookie};
 
 use super::affinity::{Affinity, PersistRule, is_usable};
 use super::private::{self, PrivateConnections};
@@ -175,7 +176,7 @@ impl Dispatch<'_> {
             Some(Err(why)) => return Err(self.no_slot(why)),
             None => {
                 self.txn.record.queue = self.waited();
-                self.txn.record_halt(Halt::ClientAbort, b'Q');
+                self.txn.record_halt(Halt::ClientAbort, Phase::Queue);
                 return Err(Abort::Close);
             }
         };
@@ -205,21 +206,21 @@ impl Dispatch<'_> {
 
     /// Ends a request for which no server has a slot.
     fn no_slot(&mut self, why: NoSlot) -> Abort {
-        let (termination, server) = match why {
-            NoSlot::NoServer => (b"SC", None),
-            NoSlot::Full(server) => (b"SQ", server),
+        let (cause, phase, server) = match why {
+            NoSlot::NoServer => (Cause::ServerAbort, Phase::Connect, None),
+            NoSlot::Full(server) => (Cause::ServerAbort, Phase::Queue, server),
             NoSlot::Timeout(server) => {
                 self.txn.record.queue = self.waited();
-                (b"sQ", server)
+                (Cause::ServerTimeout, Phase::Queue, server)
             }
         };
         self.txn.record.server = server.as_ref().map(|it| Arc::clone(&it.config.name));
         self.txn.server = server;
-        if let Err(end) = self.txn.check_cancelled(b'Q') {
+        if let Err(end) = self.txn.check_cancelled(Phase::Queue) {
             return end;
         }
         count_try(self.back, self.txn.server.as_deref(), |counters| &counters.connect_errors);
-        self.txn.set_termination(termination);
+        self.txn.set_termination(cause, phase);
         self.txn.error(503)
     }
 
@@ -245,7 +246,7 @@ impl Dispatch<'_> {
         if let Some(prefix) = slot.and_then(|slot| slot.server().config.redirect.as_ref())
             && matches!(self.txn.request.original_method(), b"GET" | b"HEAD")
         {
-            self.txn.set_termination(b"LC");
+            self.txn.set_termination(Cause::LocalResponse, Phase::Connect);
             return Err(Abort::Respond(Some(local_response::server_redirect(self.txn, prefix))));
         }
         Ok(())
@@ -278,7 +279,7 @@ impl Dispatch<'_> {
             outcome = greeted.and(outcome);
         }
         if outcome.is_err() {
-            self.txn.check_cancelled(b'C')?;
+            self.txn.check_cancelled(Phase::Connect)?;
         }
         Ok(outcome)
     }
@@ -341,11 +342,12 @@ impl Dispatch<'_> {
             self.txn.outgoing =
                 Some(Arc::new(Connection { error, tls_error, ..Connection::default() }));
         }
-        self.txn.set_termination(match why {
-            ConnectError::Refused | ConnectError::Handshake(..) => b"SC",
-            ConnectError::Timeout => b"sC",
-            ConnectError::Exhausted => b"RC",
-        });
+        let cause = match why {
+            ConnectError::Refused | ConnectError::Handshake(..) => Cause::ServerAbort,
+            ConnectError::Timeout => Cause::ServerTimeout,
+            ConnectError::Exhausted => Cause::ResourceExhausted,
+        };
+        self.txn.set_termination(cause, Phase::Connect);
         Err(self.txn.error(503))
     }
 
@@ -376,7 +378,7 @@ impl Dispatch<'_> {
 
     /// Ends a request whose client has left before there was a connection.
     fn client_left(&mut self) -> Abort {
-        self.txn.record_halt(Halt::ClientAbort, b'C');
+        self.txn.record_halt(Halt::ClientAbort, Phase::Connect);
         Abort::Close
     }
 
@@ -453,8 +455,8 @@ impl Dispatch<'_> {
         }
         count_try(self.back, Some(failed), |counters| &counters.redispatches);
         record.redispatched = true;
-        if record.termination[2] == b'V' {
-            record.termination[2] = b'D';
+        if record.cookie_states.request == RequestCookie::Valid {
+            record.cookie_states.request = RequestCookie::Down;
         }
     }
 

@@ -6,6 +6,7 @@ use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::inputs::{Inputs, Waiting};
 use crate::origin::Origin;
+use crate::termination::{Cause, Phase, Termination};
 use crate::value::Type::{Bool, Int, Text};
 use crate::value::{Found, Value};
 
@@ -55,7 +56,7 @@ pub(super) static ROWS: &[Row] = &[
         Value::Bool(inputs.record.redispatched).into()
     }),
     Row::new(&["txn.sess_term_state"], Text, |inputs, _| {
-        owned(&inputs.record.termination[..2]).into()
+        owned(&inputs.record.termination.letters()[..]).into()
     }),
     Row::new(&["term_events"], Text, |inputs, _| owned(termination_events(inputs)).into()),
     Row::new(&["waiting_entity"], Text, |inputs, _| waiting_entity(inputs).map(owned).into()),
@@ -80,49 +81,53 @@ pub(super) const KNOWN_AT_END: &[&str] = &[
 fn termination_events(inputs: &Inputs<'_>) -> String {
     let record = inputs.record;
     let origin = inputs.log_line.map(|line| line.origin);
-    let [cause, phase, ..] = record.termination;
+    let Termination { cause, phase } = record.termination;
     if origin.is_some_and(Origin::is_error) {
         // There is no stream.
         let [connection, multiplexer] = match cause {
             _ if origin == Some(Origin::SessionKilled) => ["-", "-"],
-            b'C' => ["f2", "m5"],
-            b'c' => ["-", "m7"],
+            Cause::ClientAbort => ["f2", "m5"],
+            Cause::ClientTimeout => ["-", "m7"],
             _ => ["-", "m9"],
         };
         return format!("{{{connection},{multiplexer},-,-,-,-,-}}");
     }
-    let first = match [cause, phase] {
-        [b'-', _] | [b'S', b'C' | b'Q'] => "",
+    let first = match (cause, phase) {
+        (Cause::Normal, _) | (Cause::ServerAbort, Phase::Connect | Phase::Queue) => "",
         // The end of input, or a truncated message.
-        [b'C', b'D'] => "s5",
-        [b'C', _] => "s2",
-        [b'S', _] => "S5",
+        (Cause::ClientAbort, Phase::Data) => "s5",
+        (Cause::ClientAbort, _) => "s2",
+        (Cause::ServerAbort, _) => "S5",
         // A timeout.
-        [b'c', _] => "s7",
-        [b's', _] => "S7",
+        (Cause::ClientTimeout, _) => "s7",
+        (Cause::ServerTimeout, _) => "S7",
         // An invalid response.
-        [b'P', b'H'] if record.server_status == 0 => "S9",
+        (Cause::ProxyAbort, Phase::Headers) if record.server_status == 0 => "S9",
         // The proxy has intercepted the message.
-        [b'P' | b'L', b'H'] => "S8",
-        [b'P' | b'L', _] => "s8",
+        (Cause::ProxyAbort | Cause::LocalResponse, Phase::Headers) => "S8",
+        (Cause::ProxyAbort | Cause::LocalResponse, _) => "s8",
         // An internal error.
-        [b'I' | b'R', _] => "sa",
+        (Cause::InternalError | Cause::ResourceExhausted, _) => "sa",
         // The session was shut down.
         _ => "sc",
     };
     let shutdowns = match origin {
-        Some(Origin::Close) if cause == b'-' => "s1S1",
+        Some(Origin::Close) if cause == Cause::Normal => "s1S1",
         Some(Origin::Close) => "S1s1",
         _ => "",
     };
-    let has_failed_to_connect = [cause, phase] == *b"SC" && record.server.is_some();
+    let has_failed_to_connect =
+        (cause, phase) == (Cause::ServerAbort, Phase::Connect) && record.server.is_some();
     let connection = if has_failed_to_connect { "F7" } else { "-" };
     format!("{{-,-,-,{first}{shutdowns},-,-,{connection}}}")
 }
 
 /// `waiting_entity`: what the request was waiting for when an error or a timeout ended it.
 fn waiting_entity(inputs: &Inputs<'_>) -> Option<String> {
-    let is_interrupted = !matches!(inputs.record.termination[0], b'-' | b'L' | b'P');
+    let is_interrupted = !matches!(
+        inputs.record.termination.cause,
+        Cause::Normal | Cause::LocalResponse | Cause::ProxyAbort
+    );
     Some(match inputs.overrides.waiting.filter(|_| is_interrupted)? {
         Waiting::Rule(span) => {
             let (file, line) = inputs.process.line(span)?;

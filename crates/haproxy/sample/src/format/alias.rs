@@ -140,8 +140,10 @@ impl Alias {
             Self::BytesUploaded => decimal(record.bytes_uploaded as i64, out),
             Self::RequestCookie => encode::text(record.request_cookie.as_deref(), flags, out),
             Self::ResponseCookie => encode::text(record.response_cookie.as_deref(), flags, out),
-            Self::State => out.extend_from_slice(&record.termination[..2]),
-            Self::StateWithCookie => out.extend_from_slice(&record.termination),
+            Self::State => out.extend_from_slice(&record.termination.letters()),
+            Self::StateWithCookie => {
+                out.extend_from_slice(&record.termination.letters_with(record.cookie_states));
+            }
             Self::Active if now => decimal(inputs.process.process().connections.into(), out),
             Self::FrontendActive if now => {
                 decimal(proxy(inputs.frontend).map_or(0, |it| it.frontend_sessions.into()), out);

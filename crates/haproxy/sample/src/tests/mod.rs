@@ -6,6 +6,7 @@ use inputs::Stage;
 
 use crate::condition::Holds;
 use crate::inputs::Bytes;
+use crate::termination::{Cause, Phase, Termination};
 use crate::{Compiler, Files, Format, Inputs, Makes};
 
 /// Text with escapes for what does not print, as in the file of answers.
@@ -70,7 +71,7 @@ fn log_lines_are_those_of_haproxy() {
     stage.record.status = 200;
     stage.record.bytes_read = 77;
     stage.record.request = 0;
-    stage.record.termination = *b"LR--";
+    stage.record.termination = Termination::new(Cause::LocalResponse, Phase::Request);
     stage.record.connections = [1, 1, 0, 0];
     stage.record.request_line = Some(b"GET /a\"b{|}?x=1 HTTP/1.1".to_vec());
     let line = |stage: &Stage, format: &Format| rendered(format, &stage.inputs());

@@ -13,6 +13,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
 use sample::inputs::{StreamProbe, StreamStatus, TransportInfo};
+use sample::termination::Cause;
 use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
@@ -130,7 +131,7 @@ impl Stream {
     }
 
     /// Sets the session that serves the stream, and that a reset cancels.
-    pub fn set_session(&mut self, cancellation: Arc<dyn Cancellation>) {
+    pub fn set_session(&mut self, cancellation: Arc<dyn Cancellation<Cause = Cause>>) {
         let connection = &mut lock(&self.shared).connection;
         self.is_one_of_many = connection.streams() > MANY_STREAMS;
         if let Some(user) = connection.user(self.id) {

@@ -11,6 +11,7 @@ use proxy_core::state::sessions::SessionHandle;
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::clock;
 use proxy_io::timer::Cancellation as _;
+use sample::termination::Cause;
 
 use super::command::{Call, CommandResult};
 use super::{limit, server};
@@ -201,7 +202,7 @@ pub(super) fn shutdown(call: &mut Call<'_>) -> CommandResult {
     }
     match named(call) {
         Some(handle) => {
-            handle.cancel(b'K');
+            handle.cancel(Cause::Killed);
             Ok(String::new())
         }
         None => Err("No such session (use 'show sess').\n".to_owned()),

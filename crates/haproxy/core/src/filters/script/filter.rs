@@ -11,6 +11,7 @@ use http::h1::{Body, Framing, write_chunk_size};
 use lua::{Datum, Kept, Run, Step};
 use proxy_io::clock::{self, Millis};
 use proxy_io::thread::current_number;
+use sample::termination::{Cause, Phase};
 use sample::variables::Variables;
 
 use super::host::{ScriptContext, Subject};
@@ -199,7 +200,8 @@ pub(crate) fn start_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result
 
 /// What the client gets when a filter refuses a message.
 fn refuse(txn: &mut Transaction, reply: Option<Datum>, response: bool) -> Abort {
-    txn.set_termination(if response { b"PH" } else { b"PR" });
+    let phase = if response { Phase::Headers } else { Phase::Request };
+    txn.set_termination(Cause::ProxyAbort, phase);
     match reply {
         Some(reply) => Abort::Respond(action::reply(txn, &reply)),
         None => txn.error(if response { 502 } else { 400 }),
@@ -269,7 +271,7 @@ pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> 
         && filter.run_filters(body.to_vec(), true).is_none()
     {
         let end = refuse(txn, filter.reply.take(), response);
-        txn.record_halt(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
+        txn.record_halt(if response { Halt::BadServer } else { Halt::BadClient }, Phase::Headers);
         return Err(end);
     }
     Ok(())

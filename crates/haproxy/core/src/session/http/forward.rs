@@ -9,6 +9,7 @@ use proxy_transport::framing;
 use proxy_transport::mux::websocket;
 use proxy_transport::transport::Transport;
 use sample::Origin;
+use sample::termination::Phase;
 
 use super::request::RequestState;
 use super::send::ServerResponse;
@@ -496,7 +497,7 @@ impl Session {
             self.client.transport.uncork();
         }
         if let Err(halt) = ended {
-            self.txn.record_halt(halt, b'D');
+            self.txn.record_halt(halt, Phase::Data);
             state.keep_alive = false;
             // gRPC clients take the usual CANCEL for their own cancellation, and do not retry. A client that seems to
             // have disconnected may still be reading, and must not take a truncated body for a complete one.

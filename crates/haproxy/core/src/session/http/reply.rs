@@ -6,6 +6,7 @@ use haproxy_cfg::model::proxy::ConnectionMode;
 use http::h1::Framing;
 use proxy_transport::framing;
 use proxy_transport::transport::Transport;
+use sample::termination::Cause;
 
 use super::request::RequestState;
 use crate::session::Session;
@@ -46,7 +47,7 @@ impl Session {
         }
         state.keep_alive &= is_body_consumed
             // A session that was shut down frees its slot.
-            && self.txn.cancellation() != Some(b'K')
+            && self.txn.cancellation() != Some(Cause::Killed)
             && !headers::closes(&self.txn.response)
             && (front.config.options.connection < ConnectionMode::Close || headers::keeps_alive(&self.txn.response));
         state.keep_alive = state.keep_alive && self.may_keep_alive();

@@ -18,6 +18,7 @@ use proxy_select::stick::Data;
 use proxy_transport::framing;
 use proxy_transport::mux::glitches::Penalty;
 use proxy_transport::mux::websocket;
+use sample::termination::{Cause, Phase};
 
 use crate::filters::script::task::TaskGuard;
 use crate::session::connection::{ConnectionState, boxed};
@@ -111,7 +112,7 @@ impl Session {
         self.txn.record.request = 0;
         self.txn.response = Head::spare();
         if self.txn.request.method().is_empty() {
-            self.reject_malformed(b"PR", 400).await;
+            self.reject_malformed(Cause::ProxyAbort, 400).await;
         } else {
             let state = RequestState { keep_alive: false, ..self.init_request(&parsed) };
             self.txn.log_accept();
@@ -145,7 +146,7 @@ impl Session {
         self.apply_marks();
         if state.client_aborted {
             self.txn.count_front(|counters| &counters.request_errors);
-            self.txn.record_halt(Halt::ClientAbort, b'R');
+            self.txn.record_halt(Halt::ClientAbort, Phase::Request);
             if self.has(Change::AbortedBody) {
                 self.txn.record.status = 400;
             }
@@ -216,20 +217,20 @@ impl Session {
                         if h1::has_formless_target(&self.txn.request)
                             && self.has(Change::FormlessTarget) =>
                     {
-                        return Box::pin(self.reject_malformed(b"PR", 400)).await;
+                        return Box::pin(self.reject_malformed(Cause::ProxyAbort, 400)).await;
                     }
                     Ok(Some(parsed)) if self.has_forbidden_http10_body(&parsed) => {
-                        return Box::pin(self.reject_malformed(b"PR", 413)).await;
+                        return Box::pin(self.reject_malformed(Cause::ProxyAbort, 413)).await;
                     }
                     Ok(Some(parsed)) if self.has_invalid_body(&parsed) => {
-                        return Box::pin(self.reject_malformed(b"PR", 400)).await;
+                        return Box::pin(self.reject_malformed(Cause::ProxyAbort, 400)).await;
                     }
                     Ok(Some(mut parsed)) => {
                         parsed.keep_alive |= self.txn.forgives_two_lengths(&parsed);
                         match lenient.then(|| self.count_tolerated_violation(&limits)).flatten() {
                             Some(Penalty::Kill) => {
                                 self.txn.expose_client_stream(&mut self.client.transport);
-                                self.log_malformed(b"PR", 400);
+                                self.log_malformed(Cause::ProxyAbort, 400);
                                 return None;
                             }
                             Some(Penalty::Drain) => parsed.keep_alive = false,
@@ -241,13 +242,15 @@ impl Session {
                         return Some(parsed);
                     }
                     Ok(None) if !self.client.input.is_full() => self.client.transport.acknowledge(),
-                    Ok(None) => return Box::pin(self.reject_malformed(b"PR", 400)).await,
+                    Ok(None) => {
+                        return Box::pin(self.reject_malformed(Cause::ProxyAbort, 400)).await;
+                    }
                     Err(_) if self.detect_http2_preface() => return None,
                     Err(malformed) => {
                         let bytes = self.client.input.bytes();
                         self.txn.capture_invalid(&self.txn.front, false, malformed, bytes);
                         let status = self.status_for(malformed);
-                        return Box::pin(self.reject_malformed(b"PR", status)).await;
+                        return Box::pin(self.reject_malformed(Cause::ProxyAbort, status)).await;
                     }
                 }
             }
@@ -272,8 +275,8 @@ impl Session {
                     }
                 }
                 _ if self.txn.cancellation().is_some() => return None,
-                Ok(_) => return Box::pin(self.reject_malformed(b"CR", 400)).await,
-                Err(_) => return Box::pin(self.reject_malformed(b"cR", 408)).await,
+                Ok(_) => return Box::pin(self.reject_malformed(Cause::ClientAbort, 400)).await,
+                Err(_) => return Box::pin(self.reject_malformed(Cause::ClientTimeout, 408)).await,
             }
         }
     }
@@ -366,10 +369,10 @@ impl Session {
     }
 
     /// Counts and logs a request that was malformed, incomplete or late.
-    pub(crate) fn log_malformed(&mut self, termination: &[u8; 2], status: u16) {
+    pub(crate) fn log_malformed(&mut self, cause: Cause, status: u16) {
         let config = Arc::clone(&self.txn.front.config);
         let silent = self.received_nothing();
-        self.txn.set_termination(termination);
+        self.txn.set_termination(cause, Phase::Request);
         self.txn.request.clear();
         self.txn.record.status = status;
         self.txn.record.active = self.request_elapsed();
@@ -386,7 +389,7 @@ impl Session {
             self.txn.count_front(|counters| &counters.request_errors);
             self.txn.count(Data::RequestCount, 1);
             // A timeout is not a client error: browsers open connections in advance.
-            if termination != b"cR" {
+            if cause != Cause::ClientTimeout {
                 self.txn.count(Data::ErrorCount, 1);
             }
             self.txn.count_front_request(self.protocol == ClientProtocol::Http2);
@@ -397,20 +400,16 @@ impl Session {
     }
 
     /// Logs a malformed or late request, responds with `status` and closes. Always returns `None`.
-    pub(crate) async fn reject_malformed(
-        &mut self,
-        termination: &[u8; 2],
-        status: u16,
-    ) -> Option<Parsed> {
+    pub(crate) async fn reject_malformed(&mut self, cause: Cause, status: u16) -> Option<Parsed> {
         let config = Arc::clone(&self.txn.front.config);
         let silent = self.received_nothing();
-        let client_aborted = silent && termination == b"CR";
+        let client_aborted = silent && cause == Cause::ClientAbort;
         let ignored = silent && config.options.ignore_probes;
-        if termination == b"PR" && self.protocol != ClientProtocol::Http2 {
+        if cause == Cause::ProxyAbort && self.protocol != ClientProtocol::Http2 {
             self.txn.count_client_glitch();
         }
         self.txn.expose_client_stream(&mut self.client.transport);
-        self.log_malformed(termination, status);
+        self.log_malformed(cause, status);
         self.client.input.clear();
         let muted = config.errors.iter().any(|(of, reply)| {
             *of == status && matches!(&reply.content, Content::Raw(raw) if raw.is_empty())
@@ -457,7 +456,7 @@ impl Session {
         }
         self.txn.record.request = -1;
         self.txn.count_front(|counters| &counters.request_errors);
-        self.txn.set_termination(b"cR");
+        self.txn.set_termination(Cause::ClientTimeout, Phase::Request);
         Err(self.txn.error(408))
     }
 
@@ -488,7 +487,7 @@ impl Session {
         {
             if framing::is_broken(self.client.input.bytes(), state.body) {
                 self.txn.count_front(|counters| &counters.request_errors);
-                self.txn.set_termination(b"PR");
+                self.txn.set_termination(Cause::ProxyAbort, Phase::Request);
                 return Err(self.txn.error(400));
             }
             framing::merge_chunks(&mut self.client.input, state.body);

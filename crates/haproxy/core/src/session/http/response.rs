@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::h1::Framing;
 use sample::Needs;
 use sample::inputs::Bytes;
+use sample::termination::{Cause, Phase};
 
 use crate::filters::{auth, reports};
 use crate::rules;
@@ -73,7 +74,7 @@ impl Session {
             reads_body && proxies.iter().any(|proxy| !proxy.config.after_rules.is_empty());
         let data = if is_read { incoming.data() } else { Cow::default() };
         self.run_after_response_rules(proxies, &data)
-            .inspect_err(|_| self.txn.set_termination(b"PH"))
+            .inspect_err(|_| self.txn.set_termination(Cause::ProxyAbort, Phase::Headers))
     }
 
     async fn run_http_response_rules(
@@ -106,7 +107,7 @@ impl Session {
             && cookie::is_managed(cookie)
         {
             let client = (self.cookie_dates, self.affinity.unwrap_or_default());
-            record.termination[3] =
+            record.cookie_states.response =
                 cookie::write(cookie, client, server.cookie(cookie).as_deref(), request, response);
         }
         // `cookie … nocache` may have made the response private.
@@ -119,7 +120,7 @@ impl Session {
         log::error!("{text}");
         self.txn.generation.logger().event(&back.config.logs, level::ALERT, &text);
         self.txn.count_denied_response();
-        self.txn.set_termination(b"PH");
+        self.txn.set_termination(Cause::ProxyAbort, Phase::Headers);
         Err(self.txn.error(502))
     }
 

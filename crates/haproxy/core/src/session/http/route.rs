@@ -13,6 +13,7 @@ use proxy_select::stick::Data;
 use proxy_transport::framing;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::{Bytes, Waiting};
+use sample::termination::{Cause, CookieStates, Phase, ResponseCookie};
 
 use super::misdirected;
 use super::request::RequestState;
@@ -78,7 +79,7 @@ impl Session {
     fn refuse_before_rules(&mut self, status: u16) -> Abort {
         self.txn.count_request();
         self.txn.count_front(|counters| &counters.request_errors);
-        self.txn.set_termination(b"PR");
+        self.txn.set_termination(Cause::ProxyAbort, Phase::Request);
         self.txn.error(status)
     }
 
@@ -95,7 +96,7 @@ impl Session {
     /// A rule whose wait was cancelled has not decided whether the request may pass. A stream that its client has reset gets no
     /// response, and later rules still count it.
     fn check_rules_cancelled(&mut self) -> Result<(), Abort> {
-        if self.txn.is_stream_reset() { Ok(()) } else { self.txn.check_cancelled(b'R') }
+        if self.txn.is_stream_reset() { Ok(()) } else { self.txn.check_cancelled(Phase::Request) }
     }
 
     /// Responds to a CA's request for an `http-01` token, before any rule sees it.
@@ -171,7 +172,7 @@ impl Session {
         } else if !txn.request.fields().all(|(name, _)| is_plain(name)) {
             txn.count_denied_request(proxy);
             txn.count(Data::ErrorCount, 1);
-            txn.set_termination(b"PR");
+            txn.set_termination(Cause::ProxyAbort, Phase::Request);
             return Err(txn.error(403));
         }
         Ok(())
@@ -236,7 +237,8 @@ impl Session {
             (self.cookie_dates, cookie_state) =
                 cookie::read(cookie, back, &mut affinity, &mut self.txn.request);
             if cookie::is_managed(cookie) {
-                self.txn.record.termination[2..].copy_from_slice(&[cookie_state, b'N']);
+                self.txn.record.cookie_states =
+                    CookieStates { request: cookie_state, response: ResponseCookie::Absent };
             }
         }
         self.affinity = Some(affinity);
@@ -317,7 +319,7 @@ impl RuleList for RequestRules<'_> {
         }
         if is_denied {
             txn.count_denied_request(self.proxy);
-            txn.set_termination(b"PR");
+            txn.set_termination(Cause::ProxyAbort, Phase::Request);
         } else {
             txn.mark_local_response();
         }
@@ -325,7 +327,7 @@ impl RuleList for RequestRules<'_> {
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
         session.txn.count_denied_request(self.proxy);
-        session.txn.set_termination(b"PR");
+        session.txn.set_termination(Cause::ProxyAbort, Phase::Request);
         session.txn.record.request = -1;
         session.reject(disconnect);
     }

@@ -13,6 +13,7 @@ use proxy_transport::mux::glitches::Penalty;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
 use proxy_transport::{framing, mux};
+use sample::termination::{Cause, Phase};
 
 use super::request::RequestState;
 use crate::body::bandwidth::BandwidthLimiter;
@@ -459,13 +460,13 @@ impl Session {
         length: Option<u64>,
     ) -> Result<Vec<u8>, Abort> {
         let Some(length) = length else {
-            self.txn.set_termination(b"PH");
+            self.txn.set_termination(Cause::ProxyAbort, Phase::Headers);
             return Err(self.txn.error(400));
         };
         let parameters = fcgi::parameters(&self.txn, application, length);
         unless_rule_failed(&mut self.txn)?;
         parameters.map_err(|_| {
-            self.txn.set_termination(b"IH");
+            self.txn.set_termination(Cause::InternalError, Phase::Headers);
             self.txn.error(500)
         })
     }
@@ -716,7 +717,7 @@ impl Session {
     /// one.
     fn abort_for_failure(&mut self, failure: Halt, silent: bool, is_request_sent: bool) -> Abort {
         if failure == Halt::ClientAbort && !is_request_sent {
-            self.txn.record_halt(failure, b'D');
+            self.txn.record_halt(failure, Phase::Data);
             return Abort::Close;
         }
         let status = match failure {
@@ -729,7 +730,7 @@ impl Session {
         if self.is_server_fault(failure) {
             self.txn.count(Data::FailureCount, 1);
         }
-        self.txn.record_halt(failure, if status == 408 { b'D' } else { b'H' });
+        self.txn.record_halt(failure, if status == 408 { Phase::Data } else { Phase::Headers });
         if silent { Abort::Close } else { self.txn.error(status) }
     }
 }

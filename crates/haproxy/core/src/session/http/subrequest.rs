@@ -8,6 +8,7 @@ use http::h1::Framing;
 use proxy_io::clock;
 use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::transport::Transport;
+use sample::termination::{Cause, Phase, Termination};
 
 use super::request::RequestState;
 use super::send::ServerResponse;
@@ -44,7 +45,7 @@ impl Session {
             handle.clear_server_cancellation();
         }
         let Some(outcome) = outcome.filter(|_| !self.txn.is_stream_reset()) else {
-            self.txn.record_halt(Halt::ClientAbort, b'R');
+            self.txn.record_halt(Halt::ClientAbort, Phase::Request);
             return Err(Abort::Close);
         };
         auth::apply(&mut self.txn, service, back, outcome)
@@ -62,7 +63,7 @@ async fn query_service(
     private_connections: PrivateConnections,
     service: &AuthRequest,
     back: &Arc<ProxyState>,
-) -> Result<AuthResponse, [u8; 2]> {
+) -> Result<AuthResponse, Termination> {
     let mut txn = parent.for_subrequest();
     txn.request = auth::subrequest_head(parent, service);
     txn.back = Some(Arc::clone(back));
@@ -80,12 +81,8 @@ async fn query_service(
     }
     let keep_server = back.config.options.connection == ConnectionMode::KeepAlive;
     let sent = subsession.send_with_retries(back, keep_server, &mut state).await;
-    let termination_of = |subsession: &Session| {
-        let [cause, phase, ..] = subsession.txn.record.termination;
-        [cause, phase]
-    };
     let Ok(ServerResponse { mut connection, slot, parsed, .. }) = sent else {
-        return Err(termination_of(&subsession));
+        return Err(subsession.txn.record.termination);
     };
     let timeout = clock::span(back.config.timeouts.server);
     let reading = fetch::read_body(&mut connection.side, parsed.framing, MAX_BODY_SIZE, None);
@@ -97,8 +94,9 @@ async fn query_service(
         count(&counters.requests_total);
     }
     let Ok(Ok(body)) = read else {
-        subsession.txn.set_termination(if read.is_err() { b"sD" } else { b"SD" });
-        return Err(termination_of(&subsession));
+        let cause = if read.is_err() { Cause::ServerTimeout } else { Cause::ServerAbort };
+        subsession.txn.set_termination(cause, Phase::Data);
+        return Err(subsession.txn.record.termination);
     };
     let is_reusable = keep_server
         && parsed.keep_alive

@@ -1,3 +1,8 @@
+use sample::termination::Cause::{
+    ClientAbort, LocalResponse, Normal, ProxyAbort, ServerAbort, ServerTimeout,
+};
+use sample::termination::Termination;
+
 use super::*;
 
 const START: u64 = 1_800_000_000;
@@ -34,21 +39,21 @@ fn paths(group: &Group) -> Vec<(&str, u64)> {
 fn only_failures_and_long_waits_for_response_headers_are_recorded() {
     let waited = |server| Spent { queue: 300, connect: 200, server, ..Spent::default() };
     let download = Spent { client: 5000, transfer: 60_000, ..Spent::default() };
-    for (http, termination, status, server_status, spent, expected) in [
-        (true, b"----", 500, 500, waited(5000), Some(Kind::ServerError)),
-        (true, b"LH--", 200, 503, waited(0), Some(Kind::ServerError)),
-        (true, b"sH--", 504, 0, waited(5000), Some(Kind::ProxyError)),
-        (true, b"PH--", 502, 200, waited(0), Some(Kind::ProxyError)),
-        (false, b"SC--", 0, 0, waited(0), Some(Kind::ProxyError)),
-        (true, b"----", 200, 200, waited(500), Some(Kind::Slow)),
-        (true, b"CH--", 0, 0, waited(500), Some(Kind::Slow)),
-        (true, b"----", 404, 404, waited(499), None),
-        (true, b"----", 200, 200, download, None),
-        (true, b"----", 101, 101, waited(5000), None),
-        (true, b"PT--", 500, 0, waited(5000), None),
-        (false, b"----", 0, 0, waited(5000), None),
+    for (http, cause, phase, status, server_status, spent, expected) in [
+        (true, Normal, Phase::None, 500, 500, waited(5000), Some(Kind::ServerError)),
+        (true, LocalResponse, Phase::Headers, 200, 503, waited(0), Some(Kind::ServerError)),
+        (true, ServerTimeout, Phase::Headers, 504, 0, waited(5000), Some(Kind::ProxyError)),
+        (true, ProxyAbort, Phase::Headers, 502, 200, waited(0), Some(Kind::ProxyError)),
+        (false, ServerAbort, Phase::Connect, 0, 0, waited(0), Some(Kind::ProxyError)),
+        (true, Normal, Phase::None, 200, 200, waited(500), Some(Kind::Slow)),
+        (true, ClientAbort, Phase::Headers, 0, 0, waited(500), Some(Kind::Slow)),
+        (true, Normal, Phase::None, 404, 404, waited(499), None),
+        (true, Normal, Phase::None, 200, 200, download, None),
+        (true, Normal, Phase::None, 101, 101, waited(5000), None),
+        (true, ProxyAbort, Phase::Tarpit, 500, 0, waited(5000), None),
+        (false, Normal, Phase::None, 0, 0, waited(5000), None),
     ] {
-        let termination = *termination;
+        let termination = Termination { cause, phase };
         let record = Record { http, termination, status, server_status, ..failed("a", "/") };
         assert_eq!(classify(&record, spent), expected, "{record:?}");
     }
