@@ -286,16 +286,21 @@ impl BodyCompressor {
         Some(compressor)
     }
 
-    /// Starts to compress a response, and updates its headers. `None`: a CPU, rate or memory limit is reached.
+    /// Starts to compress a response. The caller must [update its head](Self::update_response_head). `None`: a CPU,
+    /// rate or memory limit is reached.
     pub(crate) fn for_response(
         algorithm: Algorithm,
         txn: &mut Transaction,
         back: &Arc<ProxyState>,
-        framing: Framing,
     ) -> Option<Box<Self>> {
         let mut compressor = Self::new(algorithm, txn)?;
         compressor.proxies = Some([Arc::clone(&txn.front), Arc::clone(back)]);
-        let head = &mut txn.response;
+        txn.record.compression = Some(name(algorithm));
+        Some(compressor)
+    }
+
+    /// Changes the headers of a response that had this framing to those of its compressed form.
+    pub(crate) fn update_response_head(&self, head: &mut Head, framing: Framing) {
         if framing != Framing::Chunked {
             head.remove(b"content-length");
             head.add(b"transfer-encoding", b"chunked");
@@ -308,9 +313,7 @@ impl BodyCompressor {
             head.replace(index, &weak);
         }
         vary_on_encoding(head);
-        compressor.label(head);
-        txn.record.compression = Some(name(algorithm));
-        Some(compressor)
+        self.label(head);
     }
 
     /// `None`: a CPU, rate or memory limit is reached.

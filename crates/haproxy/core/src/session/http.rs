@@ -11,13 +11,14 @@
 //! | 7. forward the bodies, log | `forward` | none | `server`, `client` | `SD` `sD` `CD` `cD` |
 //!
 //! `forward` drives phases 4 to 7. A phase ends a request early by returning an `Abort`, whose response `reply` sends.
-//! `subrequest` implements `auth-request`.
+//! `response_framing` decides how a response is framed for the client, and `subrequest` implements `auth-request`.
 
 mod forward;
 mod misdirected;
 mod reply;
 pub(crate) mod request;
 pub(crate) mod response;
+mod response_framing;
 mod route;
 pub(crate) mod send;
 mod subrequest;

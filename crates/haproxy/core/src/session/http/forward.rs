@@ -12,6 +12,7 @@ use sample::Origin;
 use sample::termination::Phase;
 
 use super::request::RequestState;
+use super::response_framing::{FramingInputs, ReadAs, frame_response, is_grpc};
 use super::send::ServerResponse;
 use crate::body::compress::{self, BodyCompressor};
 use crate::body::flow::{Exchange, Flow, InactivityTimeouts, Remainder};
@@ -27,15 +28,6 @@ use crate::state::{CountedSession, ProxyState};
 use crate::txn::termination::{Abort, Halt};
 use crate::txn::{Rewriting, Transaction, headers, size};
 use crate::upstream::{connect, fcgi};
-
-fn is_grpc(response: &Head) -> bool {
-    response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
-}
-
-/// Whether a rule has removed `Transfer-Encoding` from a chunked response, for clients that cannot read chunks.
-fn must_unchunk(txn: &Transaction) -> bool {
-    !txn.response.has(b"transfer-encoding") && !filter::are_active(txn)
-}
 
 /// Whether `timeout tunnel` applies to a response that ends only with its connection, as an event stream may.
 fn uses_tunnel_timeout(txn: &Transaction, back: &ProxyState) -> bool {
@@ -269,7 +261,7 @@ impl Session {
         if let Some(key) = &state.websocket_key {
             websocket::add_accept(&mut self.txn.response, key);
         }
-        let (mut down, framing) = self.frame_response(back, server_response, original, state);
+        let (mut down, framing) = self.apply_framing(back, server_response, original, state);
         self.write_response_head(framing, &mut down.head);
         self.log_response(original.size);
         self.attach_meters(&mut server_response.up, &mut down);
@@ -330,9 +322,9 @@ impl Session {
         self.txn.record.bytes_read -= size;
     }
 
-    /// Decides whether the client's connection stays open and how the body is framed for it, and sets the matching
-    /// headers.
-    fn frame_response(
+    /// Gathers the inputs of [`frame_response`], and applies its result to the headers and the client's keep-alive.
+    /// Returns the flow of the body, and the framing with which the head is written.
+    fn apply_framing(
         &mut self,
         back: &Arc<ProxyState>,
         server_response: &mut ServerResponse,
@@ -341,97 +333,63 @@ impl Session {
     ) -> (Flow, Framing) {
         let ServerResponse { connection, up, parsed, .. } = server_response;
         let (status, omits_body) = (self.txn.response.status(), self.withholds_body(parsed, state));
-        let (is_multiplexed, from_stream) =
-            (self.is_multiplexed(), matches!(connection.side.transport, Transport::Multiplexed(_)));
-        // Filters may change the length of the body.
-        let sent = filter::framing(&self.txn, true, parsed.framing);
-        let unchunks = original.declares_chunks
-            && !omits_body
-            && !is_multiplexed
-            && original.coding.is_none()
-            && must_unchunk(&self.txn);
-        state.keep_alive = state.keep_alive
-            && !self.closes_client(parsed, sent)
-            && self.may_keep_alive()
-            && !unchunks;
-
-        let response = &mut self.txn.response;
-        match sent {
-            _ if parsed.upgrade => {}
-            _ if unchunks => headers::set_framing(response, Framing::UntilClose),
-            _ if status == 204 => headers::set_framing(response, Framing::None),
-            Framing::None if omits_body => {}
-            // This framing only means that the stream has not ended yet. The server did not declare it.
-            Framing::Chunked | Framing::UntilClose if omits_body && from_stream => {}
-            // The stream has ended. A trailers-only response (gRPC) gets no header that its server did not send.
-            Framing::None if is_multiplexed && !response.has(b"content-length") => {}
-            Framing::None => headers::set_framing(response, Framing::Length(0)),
-            framing => headers::set_framing(response, framing),
-        }
+        let to_stream = self.is_multiplexed();
+        let filtered = filter::framing(&self.txn, true, parsed.framing);
         let coding = original.coding.filter(|_| !headers::is_bodiless(status));
-        let compressor = coding
-            .and_then(|coding| BodyCompressor::for_response(coding, &mut self.txn, back, sent));
-        headers::to_client(
-            &mut self.txn.response,
-            state.keep_alive,
-            self.txn.request.version(),
-            parsed.upgrade,
-        );
-        self.txn.record.status = status;
-
-        // The head keeps its length: between two streams, the chunks are only internal. A compressed body has chunks anyway.
-        let has_trailers = (is_multiplexed || compressor.is_some())
+        let compressor =
+            coding.and_then(|coding| BodyCompressor::for_response(coding, &mut self.txn, back));
+        // Only a stream or a chunked body, such as a compressed one, can carry trailers.
+        let has_trailers = (to_stream || compressor.is_some())
             && !omits_body
             && matches!(parsed.framing, Framing::Length(_))
             && connection.side.await_trailers();
-        let mut down = match parsed.framing {
-            _ if parsed.upgrade => Flow::tunnel(),
-            _ if has_trailers => Flow::message(Framing::Chunked),
-            // Its end does not wait for the rest of the request, which a refused client may never send.
-            Framing::UntilClose if !omits_body && !up.is_done() => Flow::tunnel(),
-            framing => Flow::message(framing),
+        let inputs = FramingInputs {
+            received: parsed.framing,
+            filtered,
+            is_upgrade: parsed.upgrade,
+            omits_body,
+            to_stream,
+            from_stream: matches!(connection.side.transport, Transport::Multiplexed(_)),
+            is_request_done: up.is_done(),
+            keep_alive: state.keep_alive,
+            has_httpclose: self.txn.front.config.options.connection == ConnectionMode::Close,
+            may_unchunk: original.declares_chunks
+                && original.coding.is_none()
+                && !filter::are_active(&self.txn),
+            is_compressed: compressor.is_some(),
+            has_trailers,
+        };
+        let framing = frame_response(&self.txn.response, inputs);
+
+        state.keep_alive = framing.keep_alive && self.may_keep_alive();
+        let Transaction { request, response, record, .. } = &mut self.txn;
+        if let Some(declared) = framing.declared {
+            headers::set_framing(response, declared);
+        }
+        if let Some(compressor) = &compressor {
+            compressor.update_response_head(response, filtered);
+        }
+        headers::to_client(response, state.keep_alive, request.version(), parsed.upgrade);
+        record.status = status;
+
+        let mut down = match framing.read {
+            ReadAs::Message(framing) => Flow::message(framing),
+            ReadAs::Tunnel => Flow::tunnel(),
         };
         if self.txn.front.config.options.drop_response_trailers {
             down.body.drop_trailers(http::spelling::Names::all());
         }
         down.compressor = compressor.filter(|_| !omits_body);
-        (down.discards_body, down.unchunks) = (omits_body, unchunks);
-        // A gRPC call is over with its status. Neither grpc-js as a server nor grpc-go as a client need signal that with a reset.
-        down.ends_request = is_multiplexed
-            && from_stream
-            && !parsed.upgrade
-            && !up.is_done()
-            && is_grpc(&self.txn.response);
-        down.copies = cache::copies(&mut self.txn, parsed.framing, sent);
+        (down.discards_body, down.unchunks) = (omits_body, framing.unchunks);
+        down.ends_request = framing.ends_request;
+        down.copies = cache::copies(&mut self.txn, parsed.framing, filtered);
         if parsed.upgrade {
             up.open_tunnel(self.txn.record.server_status == 101);
         }
-        let framing = match omits_body {
-            // Its length is unknown, so the stream ends when the server has sent everything, as with HAProxy. An early response
-            // would then wait for the rest of the request, which may never come.
-            true if sent == Framing::Chunked && up.is_done() => Framing::UntilClose,
-            true => Framing::None,
-            false if down.compressor.is_some() || has_trailers => Framing::Chunked,
-            false => sent,
-        };
-        if !(parsed.upgrade
-            || omits_body
-            || matches!(parsed.framing, Framing::None | Framing::Length(0)))
-        {
-            down.filter = filter::for_body(&self.txn, true, framing);
+        if framing.forwards_body {
+            down.filter = filter::for_body(&self.txn, true, framing.written);
         }
-        (down, framing)
-    }
-
-    /// Whether the client's connection takes no request after a response that is `sent` with this framing.
-    fn closes_client(&self, parsed: &Parsed, sent: Framing) -> bool {
-        let response = &self.txn.response;
-        parsed.upgrade
-            || sent == Framing::UntilClose
-            || headers::closes(response)
-            || (self.txn.front.config.options.connection == ConnectionMode::Close && !headers::keeps_alive(response))
-            // HTTP/1.0 has no chunks: a client that gets them may not find their end.
-            || (parsed.framing == Framing::Chunked && response.version() == http::Version::Http10)
+        (down, framing.written)
     }
 
     /// Returns the server connection to its pool or closes it, and frees its slot. Returns the request's flow, and any
