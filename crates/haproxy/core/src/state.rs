@@ -14,6 +14,7 @@ pub(crate) mod index;
 pub mod latencies;
 mod listener;
 pub mod log;
+mod log_backends;
 pub(crate) mod outage;
 pub mod overrides;
 pub(crate) mod phases;
@@ -318,7 +319,7 @@ impl Process {
     pub fn activate(&self, generation: &Arc<Generation>) {
         let before = std::mem::replace(&mut *lock(&self.current.1), Arc::downgrade(generation));
         self.current.0.store(generation.id, Ordering::Release);
-        self.logger.use_backends(generation, before.upgrade().as_deref());
+        generation.register_log_backends(before.upgrade().as_deref());
         self.availability_changed();
     }
 

@@ -143,7 +143,7 @@ impl Proxy {
         index_sockets(&generation, &bound_sockets);
         process.logger.configure(&config);
         generation.configure_process();
-        process.logger.use_backends(&generation, None);
+        generation.register_log_backends(None);
         // Clients may be waiting already, and be served before checks begin.
         checks::follow_tracked(&generation, None);
         overrides::load(&process, options.overrides);

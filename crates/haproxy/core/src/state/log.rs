@@ -31,6 +31,7 @@ use self::line::Identity;
 use self::outlet::{Outlet, Rings};
 use self::text::{Rendered, Text};
 
+pub(crate) use self::backend::{LogBackend, LogServer};
 pub use self::line::accept_date;
 
 /// Levels of syslog.
@@ -359,13 +360,13 @@ impl Logger {
     fn send(&self, sink: &Sink, line: &[u8], message: &[u8]) {
         if let Sink::Backend(name) = sink {
             if self.send_to_backend(name, line, message).is_none() {
-                crate::state::count(&self.0.dropped);
+                self.0.dropped.fetch_add(1, Ordering::Relaxed);
             }
             return;
         }
         let push = |outlet: &Arc<Outlet>| {
             if !outlet.push(line) {
-                crate::state::count(&self.0.dropped);
+                self.0.dropped.fetch_add(1, Ordering::Relaxed);
             }
         };
         push(&self.outlet(sink, None));

@@ -2,15 +2,17 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
+use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use haproxy_cfg::model::log::Sink;
 use haproxy_cfg::model::proxy::hash_value;
+use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Config, Proxy};
+use proxy_io::clock;
 use proxy_io::lock::lock;
-use proxy_select::health::State;
-use proxy_select::select::{Assignment, SelectionCriteria};
 use proxy_select::stick::Table;
 use sample::Value;
 use sample::inputs::{Inputs, ProcessStatus, ProcessView, ProxyStatus, ServerStatus};
@@ -18,13 +20,32 @@ use sample::variables::Variables;
 
 use super::Logger;
 use super::outlet::Outlet;
-use crate::state::edit::not_in;
-use crate::state::{Generation, ProxyState, ServerState, Servers, TcpListeners, time};
 
-/// A backend that takes log lines.
+/// The runtime state of a backend of `mode log`, as far as the logger needs it.
+pub(crate) trait LogBackend: Debug + Send + Sync {
+    fn config(&self) -> &Proxy;
+
+    /// Selects the server for a line. `hash` is for `balance log-hash`, and `last` got the previous line. It must not
+    /// wait for a lock: a caller that logs an event of this same backend may hold it.
+    fn select_server(
+        &self,
+        hash: Option<u32>,
+        last: Option<Arc<dyn LogServer>>,
+    ) -> Option<Arc<dyn LogServer>>;
+}
+
+/// The runtime state of a server of a [`LogBackend`].
+pub(crate) trait LogServer: Debug + Send + Sync {
+    fn config(&self) -> &Server;
+
+    /// The current address, which DNS and the runtime API may change.
+    fn address(&self) -> Option<SocketAddr>;
+}
+
+/// A registered [`LogBackend`].
 #[derive(Debug)]
 pub(super) struct Backend {
-    proxy: Arc<ProxyState>,
+    proxy: Arc<dyn LogBackend>,
     selection: Mutex<Selection>,
     /// Servers that are internal tunnels. A connection to one that was kept across a reload would use the old
     /// configuration.
@@ -34,42 +55,38 @@ pub(super) struct Backend {
 #[derive(Debug, Default)]
 struct Selection {
     /// The server that got the last line.
-    last: Option<Arc<ServerState>>,
+    last: Option<Arc<dyn LogServer>>,
     /// Each server's address when it last got a line.
     sinks: HashMap<Arc<str>, Sink>,
 }
 
 impl Logger {
-    /// Registers the log backends of a generation that becomes active. Removed backends stay for earlier sessions; new
-    /// sessions cannot name them. Those that it shares with the generation `before` it are registered already.
-    pub fn use_backends(&self, generation: &Generation, before: Option<&Generation>) {
-        let new = not_in(&generation.proxies, before.map(|it| &it.proxies));
-        for (_, proxy) in new.filter(|(_, proxy)| proxy.config.is_log_backend) {
-            let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
-            let known = all.remove(&*proxy.config.name);
-            let selection = known.map(|it| self.forget_removed(it, proxy)).unwrap_or_default();
-            let entrances = TcpListeners::of(generation);
-            let tunnels = proxy.servers.iter().filter(|it| entrances.may_include(it));
-            let tunnels = tunnels.map(|it| Arc::clone(&it.config.name)).collect();
-            let backend = Backend { proxy: Arc::clone(proxy), selection, tunnels };
-            all.insert(proxy.config.name.to_string(), backend);
-        }
+    /// Registers a log backend, or replaces the one of the same name. Removed backends stay for earlier sessions; new
+    /// sessions cannot name them.
+    pub(crate) fn register_backend(&self, proxy: Arc<dyn LogBackend>, tunnels: Vec<Arc<str>>) {
+        let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
+        let config = proxy.config();
+        let known = all.remove(&*config.name);
+        let selection = known.map(|it| self.forget_removed(it, config)).unwrap_or_default();
+        let name = config.name.to_string();
+        all.insert(name, Backend { proxy, selection, tunnels });
     }
 
     /// Closes the outlets of the servers that `now` no longer has.
-    fn forget_removed(&self, before: Backend, now: &ProxyState) -> Mutex<Selection> {
-        let remaining: HashSet<_> = now.servers.iter().map(|it| &it.config.name).collect();
-        for server in before.proxy.servers.iter().filter(|it| !remaining.contains(&it.config.name))
+    fn forget_removed(&self, before: Backend, now: &Proxy) -> Mutex<Selection> {
+        let remaining: HashSet<_> = now.servers.iter().map(|it| &it.name).collect();
+        for server in
+            before.proxy.config().servers.iter().filter(|it| !remaining.contains(&it.name))
         {
-            if let Some(sink) = lock(&before.selection).sinks.remove(&server.config.name) {
+            if let Some(sink) = lock(&before.selection).sinks.remove(&server.name) {
                 self.close_outlet(&sink, server);
             }
         }
         before.selection
     }
 
-    fn close_outlet(&self, sink: &Sink, server: &ServerState) {
-        let tls = server.config.tls.as_deref().filter(|tls| tls.traffic);
+    fn close_outlet(&self, sink: &Sink, server: &Server) {
+        let tls = server.tls.as_deref().filter(|tls| tls.traffic);
         let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
         outlets.extract_if(.., |outlet| outlet.is(sink, tls)).for_each(|outlet| outlet.close());
     }
@@ -95,20 +112,13 @@ impl Logger {
     /// Queues a line for the next server. `None`: there is no server, or its queue is full.
     pub(super) fn send_to_backend(&self, name: &str, line: &[u8], message: &[u8]) -> Option<()> {
         let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
-        let Backend { proxy, selection: turns, .. } = backends.get(name)?;
-        let hash = hash(&proxy.config, message);
-        let mut selection = lock(turns);
-        // A caller that logs an event of this same backend may hold its lock. The last selection is used then.
-        if let Ok(mut pool) = proxy.pool.try_lock() {
-            let server = pool.sticky().filter(|_| proxy.config.balance.name == "sticky");
-            let criteria = SelectionCriteria { hash, server, ..SelectionCriteria::default() };
-            selection.last = choose(&mut pool, &criteria);
-        } else if selection.last.is_none() {
-            selection.last = first_usable(proxy);
-        }
+        let Backend { proxy, selection, .. } = backends.get(name)?;
+        let hash = hash(proxy.config(), message);
+        let mut selection = lock(selection);
+        selection.last = proxy.select_server(hash, selection.last.take());
         let server = selection.last.clone()?;
-        let (config, address) = (&server.config, server.address()?);
-        let source = config.source.as_ref().or(proxy.config.source.as_ref());
+        let (config, address) = (server.config(), server.address()?);
+        let source = config.source.as_ref().or(proxy.config().source.as_ref());
         let sink = match config.is_udp {
             true => Sink::Udp(address),
             false => Sink::Tcp(address, config.counts_octets, source.cloned().map(Box::new)),
@@ -116,7 +126,7 @@ impl Logger {
         let tls = config.tls.as_deref().filter(|tls| tls.traffic);
         let before = selection.sinks.insert(Arc::clone(&config.name), sink.clone());
         if let Some(before) = before.filter(|before| *before != sink) {
-            self.close_outlet(&before, &server);
+            self.close_outlet(&before, config);
         }
         let outlet = self.outlet(&sink, tls);
         if config.log_queue_size > 0 {
@@ -153,7 +163,7 @@ impl ProcessView for NoProcess {
     }
 
     fn table_time(&self) -> proxy_select::Time {
-        time()
+        proxy_select::Time::from_millis(clock::now())
     }
 
     fn process_variables(&self) -> &Mutex<Variables> {
@@ -173,30 +183,6 @@ impl ProcessView for NoProcess {
     }
 }
 
-/// Selects a server without waiting for any lock.
-fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
-    let usable = proxy.servers.iter().filter(|server| {
-        let health = server.health.try_lock();
-        !health.is_ok_and(|it| it.state() == State::Stopped || it.is_maintained())
-    });
-    usable.min_by_key(|server| server.config.backup).cloned()
-}
-
-/// The next server by `balance`.
-fn choose(pool: &mut Servers, criteria: &SelectionCriteria) -> Option<Arc<ServerState>> {
-    match pool.assign(criteria, time()) {
-        Assignment::Server(index) => {
-            pool.give_back(index, time());
-            pool.who(index).cloned()
-        }
-        Assignment::Wait(ticket) => {
-            pool.withdraw(ticket);
-            None
-        }
-        Assignment::Unavailable(_) => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
@@ -206,7 +192,7 @@ mod tests {
     use haproxy_cfg::{Memory, Options};
 
     use super::*;
-    use crate::state::Process;
+    use crate::state::{Generation, Process};
 
     #[test]
     fn the_first_line_finds_a_server_while_the_pool_is_locked() {
@@ -224,7 +210,7 @@ mod tests {
             None,
             1,
         );
-        generation.logger().use_backends(&generation, None);
+        generation.register_log_backends(None);
         let _pool = lock(&generation.proxies[0].pool);
         assert!(generation.logger().send_to_backend("x", b"first\n", b"first").is_some());
         assert!(server.recv(&mut [0; 100]).is_ok());
@@ -240,7 +226,7 @@ mod tests {
         };
         let generation = Generation::new(load(before), Arc::new(Process::new(None)), None, 1);
         let logger = generation.logger();
-        logger.use_backends(&generation, None);
+        generation.register_log_backends(None);
         assert!(logger.send_to_backend("x", b"first\n", b"first").is_some());
         logger.configure(&load(after));
         logger.0.outlets.read().unwrap().len()

@@ -1,6 +1,7 @@
 //! Forwarded log lines: parses both forms of syslog header, and rewrites a line in another format.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::log::LineFormat;
@@ -240,7 +241,7 @@ impl Time<'_> {
 impl Logger {
     /// Forwards a received line, verbatim or in each target's format.
     pub fn forward(&self, section: &LogForward, sender: Option<IpAddr>, line: &[u8]) {
-        crate::state::count(self.received());
+        self.received().fetch_add(1, Ordering::Relaxed);
         let mut message =
             if section.unparsed { Message::unparsed(line) } else { Message::read(line) };
         if let Some(sender) = sender {
