@@ -33,8 +33,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use haproxy_cfg::model::check::Agent;
+use proxy_core::logger::level;
 use proxy_core::state::health::{Check, EventContext, handle_event};
-use proxy_core::state::log::level;
 use proxy_core::state::{Generation, ServerState};
 use proxy_io::background::Background;
 use proxy_io::clock::{self, Millis};

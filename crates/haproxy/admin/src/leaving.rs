@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use control::proxy::{AddressAction, Flow, LEAVING_LEASE};
-use proxy_core::state::log::level;
+use proxy_core::logger::level;
 use proxy_core::state::sessions::SessionHandle;
 use proxy_core::state::{Generation, Process};
 use proxy_io::clock;

@@ -48,7 +48,7 @@ extern crate self as proxy_admin;
 pub use proxy_core::build::restore::restore as restore_states;
 pub use proxy_core::dry_run as trial;
 pub use proxy_core::filters::spoe::frames as spoe_frames;
-pub use proxy_core::state::{self, log};
+pub use proxy_core::{logger as log, state};
 pub use proxy_transport::tls::legacy::version as legacy_tls_library;
 pub use proxy_transport::{listen, netscaler, proxy_protocol};
 

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::tracing::Collector;
 use http::Head;
-use proxy_core::state::log::level;
+use proxy_core::logger::level;
 use proxy_core::state::spans::{BATCH_SIZE, SpanQueue};
 use proxy_core::state::{Generation, Process};
 use proxy_io::background;

@@ -7,7 +7,8 @@
 //! | `extension` | state that optional features keep to themselves |
 //! | `cache` | the store of the HTTP cache |
 //! | `pool` | server connections, and the idle ones of a server |
-//! | `state` | what threads share: generations, proxies, servers, counters, the logger |
+//! | `logger` | formats log lines, and sends them to their targets |
+//! | `state` | what threads share: generations, proxies, servers, counters |
 //! | `txn` | one request: what expressions see, conditions, termination states, the access log, its span |
 //! | `upstream` | server selection, retries and connecting |
 //! | `body` | moves bodies and tunnels, with compression and bandwidth limits |
@@ -24,6 +25,7 @@ mod cache;
 pub mod dry_run;
 mod extension;
 pub mod filters;
+pub mod logger;
 pub mod pool;
 pub mod rules;
 pub mod session;

@@ -13,7 +13,6 @@ pub mod health;
 pub(crate) mod index;
 pub mod latencies;
 mod listener;
-pub mod log;
 mod log_backends;
 pub(crate) mod outage;
 pub mod overrides;
@@ -54,6 +53,7 @@ use self::phases::{Features, Phases};
 use self::slot::Waiter;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
+use crate::logger::{Logger, level};
 use crate::pool::idle::IdlePool;
 
 pub use self::counters::{CountedSession, Counters, Rate, Times, count};
@@ -101,7 +101,7 @@ pub struct Generation {
 
 impl Generation {
     /// The logger of the process.
-    pub fn logger(&self) -> &crate::state::log::Logger {
+    pub fn logger(&self) -> &Logger {
         &self.process.logger
     }
 
@@ -110,8 +110,8 @@ impl Generation {
         let done = if paused { "Paused" } else { "Resumed" };
         let what = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
         let text = format!("{done} {what} {}.", front.config.name);
-        ::log::warn!("{text}");
-        self.logger().event(&front.config.logs, crate::state::log::level::WARNING, &text);
+        log::warn!("{text}");
+        self.logger().event(&front.config.logs, level::WARNING, &text);
     }
 
     /// An environment variable, after `setenv` and related directives.
@@ -235,7 +235,7 @@ pub struct Process {
     pub rate_limits: [AtomicU32; 3],
 
     /// The logger for all log lines.
-    pub logger: crate::state::log::Logger,
+    pub logger: Logger,
     /// `None`: the process has no control plane, as in tests of the request path.
     pub control: Option<&'static dyn ControlPlane>,
     /// The state of optional features and of the control plane.

@@ -14,8 +14,8 @@ use acme::{
 use control::Severity;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Ca;
+use proxy_core::logger::level;
 use proxy_core::state::events::event;
-use proxy_core::state::log::level;
 use proxy_io::lock::lock;
 use proxy_transport::tls;
 use tokio::sync::Semaphore;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use control::Severity;
 use control::proxy::SlotShortage;
+use proxy_core::logger::level;
 use proxy_core::state::events::event;
 use proxy_core::state::health::log_event;
-use proxy_core::state::log::level;
 use proxy_core::state::{Generation, Process, ProxyState};
 use proxy_io::lock::lock;
 

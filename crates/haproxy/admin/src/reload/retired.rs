@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proxy_core::build::Cause;
+use proxy_core::logger::level;
 use proxy_core::state::Generation;
 use proxy_core::state::draining::RELOAD_NOTICE_DELAY;
-use proxy_core::state::log::level;
 use proxy_io::clock::{self, Millis};
 
 /// Interval for checking whether an earlier configuration is still in use. The next reload may need its memory.

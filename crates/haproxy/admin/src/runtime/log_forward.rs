@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::section::LogForward;
+use proxy_core::logger::message::{split_line, split_message};
 use proxy_core::state::ListenerAccess;
-use proxy_core::state::log::message::{split_line, split_message};
 use proxy_io::buffer::Buffer;
 use proxy_io::socket::Socket;
 use proxy_transport::listen::{Listener, retry_until_listening};

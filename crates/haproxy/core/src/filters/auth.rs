@@ -11,8 +11,8 @@ use sample::Value;
 use sample::termination::{Cause, Phase, Termination};
 use sample::variables::{Name, Scope};
 
+use crate::logger::level;
 use crate::state::ProxyState;
-use crate::state::log::level;
 use crate::txn::Transaction;
 use crate::txn::conditions::set_variable;
 use crate::txn::local_response::Body;

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use http::h1::Malformed;
 use proxy_io::lock::lock;
 
-use super::log::accept_date;
 use super::{ProxyLabel, ProxyState, ServerState};
+use crate::logger::accept_date;
 
 /// The number of captures of all proxies since the start.
 static TOTAL: AtomicU64 = AtomicU64::new(0);

@@ -17,8 +17,8 @@ use proxy_select::health::{
 use proxy_select::select::Usable;
 use sample::termination;
 
-use super::log::level;
 use super::{Generation, ProxyState, ServerState, time};
+use crate::logger::level;
 use crate::pool::connection::{ConnectError, Failure};
 
 /// Handles a server event: an operator's command, a traffic error or a check result. `reason` is for the log.

@@ -10,7 +10,7 @@ use proxy_select::select::{Assignment, SelectionCriteria};
 
 use super::edit::not_in;
 use super::{Generation, ProxyState, ServerState, Servers, TcpListeners, time};
-use crate::state::log::{LogBackend, LogServer};
+use crate::logger::{LogBackend, LogServer};
 
 impl Generation {
     /// Registers the log backends of a generation that becomes active. Those that it shares with the generation

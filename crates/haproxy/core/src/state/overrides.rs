@@ -19,8 +19,8 @@ use proxy_select::health::{Event, Hold};
 use proxy_select::select::Usable;
 use sample::termination::Cause;
 
-use super::log::level;
 use super::{Generation, ProxyState, ServerState, health};
+use crate::logger::level;
 
 /// The overrides of a process. Locked before pools and health.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use sample::Origin;
 
 use super::conditions::Received;
 use super::{Stage, Transaction};
-use crate::state::log::{Traffic, level};
+use crate::logger::{Traffic, level};
 
 impl Transaction {
     /// Logs the start of a session or request: the step `accept`, or `Connect from …` if the frontend has neither

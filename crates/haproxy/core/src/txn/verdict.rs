@@ -12,7 +12,7 @@ use sample::record::RuleError;
 
 use super::Transaction;
 use super::local_response::{self, Body};
-use crate::state::log::level;
+use crate::logger::level;
 
 /// The least time between two warnings about errors in rules: any client can cause them.
 const WARNING_INTERVAL: Millis = 60_000;

@@ -34,9 +34,9 @@ use tokio::sync::Semaphore;
 
 use super::multiplexed::{self, ClosePolicy, Requester, ReuseState};
 use super::private;
+use crate::logger::level;
 use crate::pool::connection::{ConnectError, Failure, ServerConnection};
 use crate::pool::spec::{ConnectAddress, ConnectSpec, Protocol};
-use crate::state::log::level;
 use crate::state::sessions::{SessionRegistration, Timer};
 use crate::state::slot::Slot;
 use crate::state::{Generation, ProxyState, ServerState, StopBlocker, count, health};

@@ -17,8 +17,8 @@ use proxy_io::clock;
 use proxy_transport::framing;
 use proxy_transport::mux::Stderr;
 
+use crate::logger::{Logger, level};
 use crate::state::Generation;
-use crate::state::log::{Logger, level};
 use crate::txn::Transaction;
 use crate::txn::conditions::{self, Received};
 

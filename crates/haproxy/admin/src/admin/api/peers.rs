@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Instant, SystemTime};
 
 use ::peers::{Position, Shared, Status};
-use proxy_core::state::log::line::accept_date;
+use proxy_core::logger::line::accept_date;
 use proxy_io::lock::lock;
 
 use super::command::{Call, CommandResult};

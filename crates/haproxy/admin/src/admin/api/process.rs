@@ -6,8 +6,8 @@ use std::os::fd::AsRawFd as _;
 use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::bind::Level;
+use proxy_core::logger::level;
 use proxy_core::state::Generation;
-use proxy_core::state::log::level;
 use proxy_transport::listen::address;
 
 use super::command::{Call, CommandResult, DENIED};

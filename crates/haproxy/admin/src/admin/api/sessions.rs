@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::proxy::Mode;
-use proxy_core::state::log::accept_date;
+use proxy_core::logger::accept_date;
 use proxy_core::state::sessions::SessionHandle;
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::clock;

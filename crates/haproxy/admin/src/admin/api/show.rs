@@ -10,7 +10,7 @@ use haproxy_cfg::model::bind::{Bind, Endpoint, Level};
 use haproxy_cfg::model::server::{Host, Instance};
 use proxy_core::build::restore::{configured, configured_checks};
 use proxy_core::build::{configured_port, is_srv_name};
-use proxy_core::state::log::Logger;
+use proxy_core::logger::Logger;
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
 use proxy_select::Time;

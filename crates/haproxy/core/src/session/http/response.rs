@@ -9,11 +9,11 @@ use sample::inputs::Bytes;
 use sample::termination::{Cause, Phase};
 
 use crate::filters::{auth, reports};
+use crate::logger::level;
 use crate::rules;
 use crate::session::Session;
 use crate::session::response_rules::IncomingResponse;
 use crate::state::ProxyState;
-use crate::state::log::level;
 use crate::state::phases::ResponsePhase;
 use crate::txn::conditions::Received;
 use crate::txn::termination::Abort;
