@@ -1,7 +1,7 @@
 //! One direction of an exchange: forwards a head, then a body as it arrives, from one connection to the other. Two
 //! flows run at the same time. Where possible, the body is written straight from the source's buffer.
 
-mod both;
+mod exchange;
 
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
@@ -21,7 +21,7 @@ use crate::state::sessions::Timer;
 use crate::txn::Transaction;
 use crate::txn::termination::Abort;
 
-pub(crate) use self::both::{Exchange, InactivityTimeouts, Remainder, read_more_response};
+pub(crate) use self::exchange::{Exchange, InactivityTimeouts, Remainder, read_more_response};
 
 /// Up to this many body bytes are copied after the head, to send both from one buffer.
 const MAX_COALESCED_BODY: usize = 1024;
