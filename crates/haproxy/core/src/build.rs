@@ -111,8 +111,8 @@ impl Generation {
     pub fn set_limits(&self) {
         let global = &self.config.global;
         let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
-        for (limit, max_value) in self.process.rate_limits.iter().zip(rates) {
-            limit.store(max_value.unwrap_or(0), Relaxed);
+        for (limit, rate) in self.process.rate_limits.iter().zip(rates) {
+            limit.store(rate.unwrap_or(0), Relaxed);
         }
         self.process
             .extension::<CompressionLimits>()
@@ -218,7 +218,7 @@ impl Generation {
         let proxies: SharedList<_> = (config.proxies.iter().zip(fullconns))
             .map(|(proxy, fullconn)| {
                 let old = Predecessors::of(proxy, before);
-                // A command changes one proxy: the others are as they were.
+                // A command changes one proxy: the others are unchanged.
                 if let Some(same) = old.unchanged(proxy).filter(|_| !is_reload) {
                     return Arc::clone(same);
                 }
@@ -362,8 +362,8 @@ fn proxy_state(
         (Arc::clone(&old.pool), Arc::clone(&old.waiters))
     } else {
         let members = offered.map(|(server, weight, _)| {
-            let takes = settings.takes_weight(weight, server.config.weight);
-            let weight = if takes { weight.min(256) } else { server.config.weight };
+            let is_allowed = settings.takes_weight(weight, server.config.weight);
+            let weight = if is_allowed { weight.min(256) } else { server.config.weight };
             (Member { weight, ..member(&server) }, server)
         });
         (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
@@ -508,7 +508,7 @@ fn pool_settings(proxy: &Proxy, fullconn: u32) -> select::Settings {
 }
 
 /// The default `fullconn` of each proxy: a tenth of the summed `maxconn` of all frontends that lead to it.
-fn fullconns(config: &Config, max_value: u32) -> Vec<u32> {
+fn fullconns(config: &Config, process_maxconn: u32) -> Vec<u32> {
     let mut sums = vec![0_u64; config.proxies.len()];
     let fronts = config.proxies.iter().filter(|proxy| proxy.kind.is_frontend());
     for front in fronts {
@@ -521,9 +521,9 @@ fn fullconns(config: &Config, max_value: u32) -> Vec<u32> {
         }));
         leads_to.sort_unstable();
         leads_to.dedup();
-        let takes = u64::from(front.maxconn.unwrap_or(max_value));
+        let front_maxconn = u64::from(front.maxconn.unwrap_or(process_maxconn));
         let indexes = leads_to.into_iter().filter_map(|serial| config.index_of(serial));
-        indexes.for_each(|index| sums[index] += takes);
+        indexes.for_each(|index| sums[index] += front_maxconn);
     }
     let tenth = |sum: u64| u32::try_from(sum.div_ceil(10)).unwrap_or(u32::MAX).max(MIN_FULLCONN);
     sums.into_iter().map(tenth).collect()

@@ -84,7 +84,6 @@ pub(crate) struct Object {
     variant: Variant,
     /// When the response was received, by [`clock::now_with_suspended`], and its age in seconds at that time.
     pub(crate) received: (Millis, u64),
-    /// When the object expires.
     expires: Millis,
     /// The last modification, in seconds since 1970.
     pub(crate) modified: u64,
@@ -112,10 +111,9 @@ impl AsRef<[u8]> for Object {
 }
 
 impl Cache {
-    /// Creates an empty cache.
     pub(crate) fn new(settings: Arc<Settings>) -> Self {
-        let room = BlockBudget { blocks: settings.size / BLOCK, taken: AtomicUsize::new(0) };
-        Self { settings, budget: Arc::new(room), store: Mutex::default() }
+        let budget = BlockBudget { blocks: settings.size / BLOCK, taken: AtomicUsize::new(0) };
+        Self { settings, budget: Arc::new(budget), store: Mutex::default() }
     }
 
     pub(crate) fn find(
@@ -164,9 +162,10 @@ impl Cache {
         response: &Head,
         now: u64,
     ) -> Option<CacheWriter> {
-        let (longest, keeps_more) = (self.settings.max_age.as_secs(), self.settings.stores_more);
-        let Freshness { age, left } = policy::freshness(response, longest, now, keeps_more)?;
-        let variant = Variant::of(response, accepts).filter(|it| keeps_more || !it.has_origin())?;
+        let (max_age, stores_more) = (self.settings.max_age.as_secs(), self.settings.stores_more);
+        let Freshness { age, left } = policy::freshness(response, max_age, now, stores_more)?;
+        let variant =
+            Variant::of(response, accepts).filter(|it| stores_more || !it.has_origin())?;
         let received = clock::now_with_suspended();
         let number = lock(&self.store).add_pending(
             key,

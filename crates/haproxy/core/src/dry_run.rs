@@ -47,7 +47,6 @@ pub struct DryRun(Arc<Config>);
 pub struct DryRunRequest {
     /// The frontend's index in [`Config::proxies`], and the index of its `bind` line.
     pub bind: (usize, usize),
-    /// The client's address.
     pub source: SocketAddr,
     /// The address that the client connects to.
     pub destination: SocketAddr,
@@ -83,23 +82,13 @@ pub struct DryRunResult {
 #[derive(Clone, Debug)]
 pub enum Disposition {
     /// The request goes to this server.
-    Server {
-        /// The server's name.
-        name: Arc<str>,
-        /// Why this server is selected.
-        why: SelectionReason,
-    },
+    Server { name: Arc<str>, why: SelectionReason },
     /// The request goes to the address from `dispatch` or `option transparent`.
     Direct,
     /// This Lua service responds.
     Service(Arc<str>),
     /// The proxy itself responds.
-    Response {
-        /// The response's head.
-        head: Box<Head>,
-        /// The response's body.
-        body: Vec<u8>,
-    },
+    Response { head: Box<Head>, body: Vec<u8> },
     /// The connection is closed without a response.
     Closed,
 }
@@ -142,15 +131,11 @@ impl DryRun {
         Self(Arc::new(config))
     }
 
-    /// The configuration.
     pub fn config(&self) -> &Config {
         &self.0
     }
 
-    /// Runs a request as the first that the proxy ever saw: stick tables and counters are empty.
-    ///
-    /// # Errors
-    /// See [`Error`].
+    /// Runs a request as the first one after the start: stick tables and counters are empty.
     pub fn run(&self, process: Process, query: &DryRunRequest) -> Result<DryRunResult, Error> {
         clock::tick();
         let generation = Generation::new(Arc::clone(&self.0), Arc::new(process), None, 1);
@@ -236,14 +221,14 @@ async fn run_session(generation: Arc<Generation>, query: &DryRunRequest) -> DryR
         false => match session.route_tcp().await {
             Ok(Some(back)) => Ok(back),
             Ok(None) => request(&mut session, &trace).await,
-            Err(end) => Err(end),
+            Err(abort) => Err(abort),
         },
     };
     let added = trace.take_changes(&session.txn);
-    let end = decided.and_then(|back| select_server(&mut session, &back));
+    let selected = decided.and_then(|back| select_server(&mut session, &back));
     let deciding_line = trace.decisive();
-    let end = match end.map_err(|end| session.finalize_local_response(end)) {
-        Ok(end) => end,
+    let disposition = match selected.map_err(|abort| session.finalize_local_response(abort)) {
+        Ok(disposition) => disposition,
         Err(Abort::Close | Abort::Respond(None)) => Disposition::Closed,
         Err(Abort::Respond(Some(body))) => {
             Disposition::Response { head: Box::new(session.txn.response.clone()), body }
@@ -254,7 +239,7 @@ async fn run_session(generation: Arc<Generation>, query: &DryRunRequest) -> DryR
         added,
         properties: trace.properties(),
         backend: session.txn.back.as_ref().map(|back| Arc::clone(&back.config.name)),
-        disposition: end,
+        disposition,
         deciding_line,
         is_partial: trace.is_partial(),
     }
@@ -276,7 +261,6 @@ async fn request(session: &mut Session, trace: &Trace) -> Result<Arc<ProxyState>
     }
 }
 
-/// Selects a server of the backend.
 fn select_server(session: &mut Session, back: &Arc<ProxyState>) -> Result<Disposition, Abort> {
     if let Some(name) = service::requested(&session.txn) {
         return Ok(Disposition::Service(Arc::clone(name)));

@@ -1,4 +1,4 @@
-//! Traffic and event logs. A line is rendered where it arises, and sent by one thread per target.
+//! Traffic and event logs. A line is rendered by the thread that logs it, and sent by one thread per target.
 //!
 //! Logging never blocks on a target: lines go into a queue in memory, and those that do not fit are dropped and counted
 //! (`DroppedLogs` of `show info`).
@@ -34,7 +34,7 @@ use self::text::{Rendered, Text};
 pub(crate) use self::backend::{LogBackend, LogServer};
 pub use self::line::accept_date;
 
-/// Levels of syslog.
+/// Syslog severity levels.
 pub mod level {
     /// `emerg`
     pub const EMERGENCY: u8 = 0;
@@ -148,11 +148,11 @@ impl Logger {
         }
         // Sessions of the previous generation reopen their outlets if they still need them.
         self.0.outlets.write().unwrap_or_else(PoisonError::into_inner).retain(|outlet| {
-            let stays = wanted.iter().any(|it| Arc::ptr_eq(it, outlet));
-            if !stays {
+            let is_wanted = wanted.iter().any(|it| Arc::ptr_eq(it, outlet));
+            if !is_wanted {
                 outlet.close();
             }
-            stays
+            is_wanted
         });
         for name in proxy_io::lock::lock(&self.0.ring_servers).keys() {
             if config.rings.iter().all(|ring| ring.name != *name) {
@@ -165,13 +165,13 @@ impl Logger {
     /// Updates the TLS settings of ring servers in place, so that each keeps its outlet and queued lines.
     fn update_ring_tls(&self, config: &Config) {
         let ring_outlets = self.0.ring_outlets.read().unwrap_or_else(PoisonError::into_inner);
-        let secured = config.rings.iter().flat_map(|ring| {
+        let with_tls = config.rings.iter().flat_map(|ring| {
             ring.servers.iter().filter_map(|it| Some((&ring.name, &it.sink, it.tls.as_deref()?)))
         });
-        for (ring, sink, tls) in secured.clone() {
+        for (ring, sink, tls) in with_tls.clone() {
             for outlet in ring_outlets.get(ring).into_iter().flatten() {
                 // Another ring may share the outlet and still need its old settings.
-                if !secured.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
+                if !with_tls.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
                     outlet.update_tls(sink, tls);
                 }
             }
@@ -185,8 +185,8 @@ impl Logger {
 
     /// Logs a session or request in the formats of its frontend, or in those of a target's profile.
     pub fn traffic(&self, logging: &Logging, level: u8, traffic: Traffic<'_>) {
-        let special = logging.error_format.as_ref().filter(|_| traffic.origin.is_error());
-        let format = special.or(logging.format.as_ref());
+        let error_format = logging.error_format.as_ref().filter(|_| traffic.origin.is_error());
+        let format = error_format.or(logging.format.as_ref());
         self.traffic_with(logging, level, traffic, |inputs, message| {
             if let Some(format) = format {
                 format.render(inputs, message);
@@ -224,7 +224,7 @@ impl Logger {
     }
 
     /// Logs a connection that ended before a session started, as after a failed handshake or an invalid PROXY header.
-    pub fn log_refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
+    pub fn log_refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, reason: &str) {
         /// HAProxy's error codes for connections that sent nothing, or nothing in time; 0: a rule rejected it before
         /// that.
         const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
@@ -240,7 +240,7 @@ impl Logger {
         self.traffic_with(logs, level, traffic, |inputs, message| match &logs.error_format {
             Some(format) => format.render(inputs, message),
             None => {
-                let text = line::refused(inputs.record, inputs.client, why);
+                let text = line::refused(inputs.record, inputs.client, reason);
                 message.extend_from_slice(text.as_bytes());
             }
         });
@@ -417,8 +417,8 @@ impl Logger {
     }
 }
 
-/// `HTTP` or `TCP`, as messages name modes.
-fn mode_word(mode: Mode) -> &'static str {
+/// The name of a mode in log messages.
+fn mode_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Http => "HTTP",
         Mode::Tcp => "TCP",
@@ -426,7 +426,7 @@ fn mode_word(mode: Mode) -> &'static str {
     }
 }
 
-/// An address as messages write it: `192.0.2.1:80`, `2001:db8::1:80`, `unix:1`.
+/// Formats an address for log messages: `192.0.2.1:80`, `2001:db8::1:80`, `unix:1`.
 fn address(out: &mut String, address: Option<std::net::SocketAddr>) {
     // Writing to a string cannot fail.
     let _ = match address {
@@ -448,9 +448,9 @@ mod tests {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         let text = format!("ring r\n size 6000000\n server s {address}\nfrontend f\n bind :80\n");
-        let here = Memory::new().with("/cfg", text);
+        let files = Memory::new().with("/cfg", text);
         let config =
-            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files).config.unwrap();
         let logger = Logger::default();
         logger.configure(&config);
         let outlet = logger.outlet(&Sink::Tcp(address, false, None), None);
@@ -465,8 +465,8 @@ mod tests {
         let logger = Logger::default();
         for name in ["old", "new"] {
             let text = format!("ring {name}\nfrontend f\n bind :80\n log ring@{name} local0\n");
-            let here = Memory::new().with("/cfg", text);
-            let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here);
+            let files = Memory::new().with("/cfg", text);
+            let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files);
             logger.configure(&loaded.config.unwrap());
             assert!(logger.ring(name, 0, b'\n').is_some());
         }
@@ -477,9 +477,9 @@ mod tests {
     fn alternating_targets_get_each_line_of_several_threads_once() {
         let text = "ring r\n size 1000000\nfrontend f\n bind :80\n \
                     log ring@r sample 1:2 local0\n log ring@r sample 2:2 local0\n";
-        let here = Memory::new().with("/cfg", text);
+        let files = Memory::new().with("/cfg", text);
         let config =
-            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files).config.unwrap();
         let (logger, logs) = (&Logger::default(), &config.proxies[0].logs);
         logger.configure(&config);
         std::thread::scope(|scope| {

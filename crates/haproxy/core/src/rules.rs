@@ -47,7 +47,7 @@ pub fn run<'a>(
         if is_awaited {
             return Verdict::Wait;
         }
-        if !has_current_forms && rule.needs.contains(Needs::PATH) && path_forms::concern(rule) {
+        if !has_current_forms && rule.needs.contains(Needs::PATH) && path_forms::apply_to(rule) {
             path_forms::update(txn);
             has_current_forms = true;
         }

@@ -69,7 +69,6 @@ pub struct Generation {
     pub id: u64,
     /// The last generation for which the files were read. Later ones result from commands and have the same rules.
     pub loaded_id: u64,
-    /// The configuration.
     pub config: Arc<Config>,
     /// The configuration as loaded, before commands changed it.
     pub loaded_config: Arc<Config>,
@@ -100,16 +99,15 @@ pub struct Generation {
 }
 
 impl Generation {
-    /// The logger of the process.
     pub fn logger(&self) -> &Logger {
         &self.process.logger
     }
 
     /// Logs that a frontend was paused or resumed, to standard error and to its log targets.
     pub fn log_pause(&self, front: &ProxyState, paused: bool) {
-        let done = if paused { "Paused" } else { "Resumed" };
-        let what = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
-        let text = format!("{done} {what} {}.", front.config.name);
+        let action = if paused { "Paused" } else { "Resumed" };
+        let section = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
+        let text = format!("{action} {section} {}.", front.config.name);
         log::warn!("{text}");
         self.logger().event(&front.config.logs, level::WARNING, &text);
     }
@@ -154,7 +152,6 @@ impl Generation {
         Some((backend, backend.server(name)?))
     }
 
-    /// All servers.
     pub fn servers(&self) -> impl Iterator<Item = &Arc<ServerState>> {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
@@ -365,11 +362,8 @@ pub type Waiters = HashMap<Ticket, Waiter>;
 /// connection is marked as draining after a reload.
 #[derive(Debug)]
 pub struct ProxyLabel {
-    /// The proxy's name.
     pub name: Arc<str>,
-    /// The proxy's numeric id.
     pub id: u32,
-    /// The proxy's mode.
     pub mode: Mode,
     /// The frontend's counters.
     pub(crate) counters: Arc<Counters>,
@@ -378,7 +372,6 @@ pub struct ProxyLabel {
 /// The runtime state of a proxy.
 #[derive(Debug)]
 pub struct ProxyState {
-    /// The proxy's configuration.
     pub config: Arc<Proxy>,
     /// A small part of the configuration, for holders that must not keep its lists and certificates in memory.
     pub(crate) label: Arc<ProxyLabel>,
@@ -437,7 +430,6 @@ pub enum Resolution {
 /// The runtime state of a server.
 #[derive(Debug)]
 pub struct ServerState {
-    /// The server's configuration.
     pub config: Arc<Server>,
     /// The latest results of its health check and agent. Kept across a reload if address and check are unchanged.
     pub checks: Arc<crate::state::health::record::Record>,
@@ -476,7 +468,6 @@ impl ProxyState {
         Arc::as_ptr(&self.back).addr()
     }
 
-    /// The server with this name.
     pub fn server(&self, name: &str) -> Option<&ServerState> {
         Some(&self.servers[self.server_index(name)?])
     }
@@ -548,7 +539,6 @@ impl ServerState {
         Arc::as_ptr(&self.counters).addr()
     }
 
-    /// The current address.
     pub fn address(&self) -> Option<SocketAddr> {
         *self.address.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -566,7 +556,7 @@ impl ServerState {
         self.address().map_or_else(|| self.last_port.load(Ordering::Relaxed), |at| at.port())
     }
 
-    /// The port for purposes of telling servers apart. If the client's destination port is used, this is the configured
+    /// The port that distinguishes servers. If the client's destination port is used, this is the configured
     /// offset (`:+1`).
     pub fn port_or_offset(&self) -> i32 {
         match (self.port(), self.config.address.port) {
@@ -617,7 +607,7 @@ impl Drop for StopBlocker {
     }
 }
 
-/// The current time, in the type that `balance` uses.
+/// The current time, in the type that `proxy_select` uses.
 pub fn time() -> proxy_select::Time {
     proxy_select::Time::from_millis(clock::now())
 }

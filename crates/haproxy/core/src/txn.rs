@@ -45,13 +45,11 @@ use crate::state::{Counters, Generation, ProxyState, ServerState, count, time};
 pub struct Transaction {
     /// The generation whose configuration applies to this request.
     pub generation: Arc<Generation>,
-    /// The frontend.
     pub front: Arc<ProxyState>,
     /// The backend, once it is chosen.
     pub back: Option<Arc<ProxyState>>,
     /// The server, once it is chosen.
     pub server: Option<Arc<ServerState>>,
-    /// The client's connection.
     pub client: Connection,
     /// The scope in which rules now change the client's addresses.
     pub stage: Stage,
@@ -286,8 +284,8 @@ impl Transaction {
     /// The stick table with this name. The frontend's own table takes precedence.
     pub(crate) fn table(&self, name: &str) -> Option<Arc<Table>> {
         // A backend with the same name may own the table.
-        let preferred = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
-        preferred.or_else(|| self.generation.tables.get(name)).cloned()
+        let own = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
+        own.or_else(|| self.generation.tables.get(name)).cloned()
     }
 
     /// `capture cookie`. Unlike headers, the cookie is captured after the rules, which may have masked it.
@@ -315,8 +313,8 @@ impl Transaction {
         let connect = proxy.timeouts.connect.filter(|_| proxy.kind.is_backend());
         let default = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
         // A dry run does not wait.
-        let preferred = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
-        preferred.unwrap_or(default.as_millis() as Millis)
+        let overridden = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
+        overridden.unwrap_or(default.as_millis() as Millis)
     }
 
     /// Creates the transaction of a connection that was just accepted.
@@ -372,8 +370,8 @@ impl Transaction {
 
     /// The id of the client's connection. 0 in a dry run.
     pub(crate) fn connection_id(&self) -> u64 {
-        let preferred = || self.handle.as_ref().map_or(0, |handle| handle.number);
-        self.parent_connection_id.unwrap_or_else(preferred)
+        let own_id = || self.handle.as_ref().map_or(0, |handle| handle.number);
+        self.parent_connection_id.unwrap_or_else(own_id)
     }
 
     /// The inputs for evaluating an expression now. `payload`: the stream bytes under inspection. `body`: the message
@@ -495,7 +493,6 @@ impl Transaction {
 }
 
 impl SessionState {
-    /// The frontend.
     pub fn front(&self) -> &Arc<ProxyState> {
         &self.front
     }
@@ -513,9 +510,9 @@ impl SessionState {
     /// Creates an empty transaction for the connection's next request. Its times count from `accepted`.
     #[inline(always)] // So that it is built in its box.
     pub fn into_transaction(self, http: bool, accepted: Millis) -> Transaction {
-        let Self { generation, front, client, handle, rule_state: added } = self;
+        let Self { generation, front, client, handle, rule_state } = self;
         let SessionRuleState { variables, tracked, marks, history } =
-            added.map(|rule_state| *rule_state).unwrap_or_default();
+            rule_state.map(|rule_state| *rule_state).unwrap_or_default();
         let mut extensions = Extensions::default();
         if let Some(history) = history {
             extensions.insert(history);

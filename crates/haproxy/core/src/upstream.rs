@@ -1,4 +1,4 @@
-//! Gets a request a connection to a server: selection, queue, retries, connecting and reuse.
+//! Gets a server connection for a request: selection, queue, retries, connecting and reuse.
 
 pub(crate) mod affinity;
 pub(crate) mod connect;

@@ -204,7 +204,7 @@ impl Limit {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// The most bytes that are forwarded at once.
+    /// The maximum number of bytes that are forwarded at once.
     fn quota(&self) -> u64 {
         let all = self.bytes_per_round();
         (all / lock(&self.schedule).users).max(all.min(MIN_QUOTA)).max(self.min_size)

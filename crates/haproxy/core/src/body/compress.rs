@@ -169,8 +169,8 @@ fn preferred<'a>(
     }
     for (wanted, quality) in accepted {
         // As in HAProxy, the last configured algorithm is tried first.
-        let fits = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
-        if let Some(found) = algorithms.iter().rev().find(fits)
+        let is_accepted = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
+        if let Some(found) = algorithms.iter().rev().find(is_accepted)
             && quality > best.0
         {
             best = (quality, Some(*found));
@@ -534,23 +534,25 @@ mod tests {
                 "backend b\n mode http\n compression algo gzip\n{}",
                 types.iter().map(|it| format!(" compression type {it}\n")).collect::<String>()
             );
-            let generation = haproxy_cfg::Memory::new().with("/h", text);
+            let files = haproxy_cfg::Memory::new().with("/h", text);
             let loaded =
-                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &generation);
+                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &files);
             Arc::clone(&loaded.config.unwrap().proxies[0])
         };
         let (any, plain) = (proxy(&[]), proxy(&["text/plain", "text/css"]));
-        let may = |proxy: &Proxy, fields: &[(&str, &str)]| {
+        let is_eligible = |proxy: &Proxy, fields: &[(&str, &str)]| {
             is_compressible(proxy, proxy, &head(fields), Framing::Length(5))
         };
-        assert!(may(&any, &[]) && !may(&plain, &[]));
-        assert!(may(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
-        assert!(!may(&plain, &[("content-type", "text/html")]));
-        assert!(!may(&any, &[("content-type", "multipart/mixed")]));
-        assert!(!may(&any, &[("cache-control", "public, no-transform")]));
-        assert!(!may(&any, &[("content-encoding", "identity")]));
-        assert!(may(&any, &[("etag", "W/\"\"")]) && !may(&any, &[("etag", "W/\"")]));
-        assert!(!may(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
+        assert!(is_eligible(&any, &[]) && !is_eligible(&plain, &[]));
+        assert!(is_eligible(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
+        assert!(!is_eligible(&plain, &[("content-type", "text/html")]));
+        assert!(!is_eligible(&any, &[("content-type", "multipart/mixed")]));
+        assert!(!is_eligible(&any, &[("cache-control", "public, no-transform")]));
+        assert!(!is_eligible(&any, &[("content-encoding", "identity")]));
+        assert!(
+            is_eligible(&any, &[("etag", "W/\"\"")]) && !is_eligible(&any, &[("etag", "W/\"")])
+        );
+        assert!(!is_eligible(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
         for framing in [Framing::None, Framing::Length(0), Framing::UntilClose] {
             assert!(!is_compressible(&any, &any, &head(&[]), framing));
         }

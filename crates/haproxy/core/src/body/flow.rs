@@ -57,7 +57,7 @@ pub(crate) struct Flow {
     pub unchunks: bool,
     /// Data may bypass the process. `nosplice` forbids that.
     pub may_splice: bool,
-    /// The last transfer was long enough for `splice` to pay.
+    /// The last transfer was long enough for `splice` to be worthwhile.
     is_bulk: bool,
     /// The body's data bytes so far.
     pub data: u64,
@@ -68,17 +68,15 @@ pub(crate) struct Flow {
     timed_out: bool,
     /// The flow was abandoned before its end.
     abandoned: bool,
-    /// The failure, kept because the kernel reports a reset only once, and a filter its refusal.
+    /// The failure, kept because a reset or a filter's refusal is reported only once.
     fault: Option<Fault>,
     /// What was sent, as long as a retry may need it.
     replay_buffer: Option<ReplayBuffer>,
-    /// Compresses the body.
     pub compressor: Option<Box<BodyCompressor>>,
     /// Lets scripts see and change the body.
     pub filter: Option<Box<dyn BodyFilter>>,
     /// Updates byte counters during the transfer.
     pub meter: Option<Box<Meter>>,
-    /// Limits the bandwidth.
     pub limiter: Option<Box<BandwidthLimiter>>,
     /// Copies of the body's data for caches.
     pub copies: Vec<CacheWriter>,
@@ -107,7 +105,7 @@ struct ReplayBuffer {
     sent: Vec<u8>,
     /// How many bytes of `sent` are the head.
     head_len: usize,
-    /// The most bytes that are kept.
+    /// The maximum number of bytes that are kept.
     limit: usize,
 }
 
@@ -346,24 +344,28 @@ impl Flow {
     }
 
     /// The sockets of both sides, if nothing needs to see the data between them.
-    fn unseen_path<'a>(&self, from: &'a mut Side, to: &'a mut Side) -> Option<[&'a mut Socket; 2]> {
-        let is_seen = self.filter.is_some()
+    fn splice_sockets<'a>(
+        &self,
+        from: &'a mut Side,
+        to: &'a mut Side,
+    ) -> Option<[&'a mut Socket; 2]> {
+        let is_inspected = self.filter.is_some()
             || self.compressor.is_some()
             || self.limiter.is_some()
             || self.replay_buffer.is_some()
             || !self.copies.is_empty();
-        let is_allowed = self.may_splice && !is_seen && !self.discards_body;
+        let is_allowed = self.may_splice && !is_inspected && !self.discards_body;
         from.transport.both_plain(&mut to.transport).filter(|_| is_allowed)
     }
 
-    /// Lets the head leave together with as much of its body as has arrived.
+    /// Buffers as much of the body as has arrived, so that it is sent together with the head.
     fn gather_body(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) {
         let received = from.input.bytes().len();
         if received < MIN_SPLICE / 2 {
             return from.take_from_stream(context);
         }
         if self.body.plain() >= (received + 2 * MIN_SPLICE) as u64
-            && let Some([_, sink]) = self.unseen_path(from, to)
+            && let Some([_, sink]) = self.splice_sockets(from, to)
         {
             sink.expect_splice();
             self.is_bulk = true;
@@ -377,7 +379,7 @@ impl Flow {
         if !self.is_bulk || !from.input.is_empty() {
             return 0;
         }
-        let path = self.unseen_path(from, to);
+        let path = self.splice_sockets(from, to);
         let length = path.map_or(0, |[source, sink]| source.splice(sink, self.body.plain()));
         if length == 0 {
             let _ = to.transport.poll_flush(context);

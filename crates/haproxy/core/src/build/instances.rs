@@ -23,10 +23,11 @@ use super::{configured_port, initial_address, is_srv_name, pool_settings};
 use crate::state::health::sync_backend_outage;
 use crate::state::{Generation, ServerState, name_key, time};
 
-/// The most servers of one template, without those that drain. No DNS message has room for more records.
+/// The maximum number of servers of one template, without those that drain. No DNS message has room for more records.
 pub const MAX_INSTANCES: usize = 4096;
 
-/// Ids are from this value to twice as much: far from those of the file, and within the 31 bits that peers exchange.
+/// Ids range from this value to twice this value: far from those of the file, and within the 31 bits that peers
+/// exchange.
 const FIRST_ID: u32 = 1 << 30;
 
 /// The bit of `srv_admin_state` for a server that DNS has withdrawn.
@@ -35,7 +36,6 @@ const UNRESOLVED: u32 = 32;
 /// An A or AAAA record, or an SRV record with the address of its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The address.
     pub ip: IpAddr,
     /// The data of an SRV record.
     pub service: Option<Service>,
@@ -46,7 +46,6 @@ pub struct Record {
 pub struct Service {
     /// The host, without a final dot.
     pub target: Name,
-    /// The port.
     pub port: u16,
     /// The weight, 0 to 256.
     pub weight: u32,
@@ -56,7 +55,7 @@ pub struct Service {
 pub type Records = BTreeMap<Name, Record>;
 
 impl Record {
-    /// The record that an instance stands for.
+    /// The record that an instance represents.
     fn of(server: &Server) -> Option<Self> {
         let (port, weight) = (configured_port(server), server.weight);
         let service =
@@ -201,7 +200,7 @@ impl Difference {
             }
             all.servers.push(server);
         }
-        // A server that an operator has named after a record takes its place.
+        // A server that an operator has named after a record replaces that record's instance.
         let names: HashSet<_> = proxy.servers.iter().map(|it| &it.name).collect();
         let mut ids: HashSet<_> = proxy.servers.iter().map(|it| it.id).collect();
         for (name, record) in wanted.iter().filter(|(name, _)| !names.contains(name)) {

@@ -224,8 +224,8 @@ fn set_target(server: &ServerState, fields: &[&str]) {
 fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
     let had_agent = number(fields, AGENT_STATE).unwrap_or(0) & EXISTS != 0;
     let lost_agent = had_agent && server.check.agent.is_none();
-    let counts = number(fields, CONFIGURED_WEIGHT)? == server.weight && !lost_agent;
-    number(fields, WEIGHT).filter(|_| counts)
+    let is_valid = number(fields, CONFIGURED_WEIGHT)? == server.weight && !lost_agent;
+    number(fields, WEIGHT).filter(|_| is_valid)
 }
 
 /// Whether the saved port is for cleartext while the server is now configured with a TLS port. A state file never turns
@@ -248,8 +248,8 @@ fn restore_address(server: &ServerState, fields: &[&str]) {
     let port = fields.get(PORT).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     // For a server with `:+1`, a state file has the offset in the port column.
     let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
-    let fits = !has_offset && !has_gained_tls(&server.config, fields);
-    let port = port.filter(|_| fits || fields.get(CONFIGURED).is_some());
+    let is_port_valid = !has_offset && !has_gained_tls(&server.config, fields);
+    let port = port.filter(|_| is_port_valid || fields.get(CONFIGURED).is_some());
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     // The C library may return any of a name's addresses first; the saved state belongs to the one that `resolvers`
     // chose.

@@ -43,7 +43,7 @@ fn a_state_file_gives_servers_with_names_their_address_and_port() {
     }
 }
 
-/// The text of the released version, with its column `scripted` and the bits that are unused now.
+/// The state format of the released version, with its column `scripted` and the bits that are unused now.
 #[test]
 fn states_of_an_earlier_version_are_read() {
     let generation =
@@ -59,7 +59,7 @@ fn states_of_an_earlier_version_are_read() {
 }
 
 #[test]
-fn a_frontend_is_not_taken_for_the_backend_of_its_name() {
+fn a_frontend_and_a_backend_of_one_name_keep_separate_state() {
     let front = " mode http\n bind 192.0.2.1:80\n";
     let back = " stick-table type ip size 9\n server s 192.0.2.2:80\n";
     let two = format!("frontend x\n{front} default_backend x\nbackend x\n mode http\n{back}");
@@ -131,21 +131,21 @@ fn adding_and_deleting_backends_leaves_the_other_proxies_shared() {
 
 #[test]
 fn the_bytes_of_a_removed_frontend_stay_in_the_total() {
-    let stays = "frontend a\n bind :80\n";
-    let before = generation(&format!("{stays}frontend b\n bind :81\n"), None);
+    let kept = "frontend a\n bind :80\n";
+    let before = generation(&format!("{kept}frontend b\n bind :81\n"), None);
     for proxy in &before.proxies {
         proxy.front.bytes_out.store(5, std::sync::atomic::Ordering::Relaxed);
     }
-    let after = before.next((*generation(stays, None).config).clone(), Cause::Reload, None);
+    let after = before.next((*generation(kept, None).config).clone(), Cause::Reload, None);
     after.process.activity.carry_over(&before, &after);
     assert_eq!(crate::state::activity::sent(&after), 10);
 }
 
 #[test]
-fn rules_of_a_request_that_outlasts_a_deleted_server_see_the_server_that_they_name() {
-    let stays = " server b 192.0.2.2:80 weight 7\n";
-    let before = generation(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
-    let _after = generation(&format!("backend x\n{stays}"), Some(&before));
+fn an_older_generation_finds_servers_by_name_after_a_deletion() {
+    let kept = " server b 192.0.2.2:80 weight 7\n";
+    let before = generation(&format!("backend x\n server a 192.0.2.1:80\n{kept}"), None);
+    let _after = generation(&format!("backend x\n{kept}"), Some(&before));
     let seen = |name| sample::inputs::ProcessView::server(&before, "x", name).unwrap();
     assert!(seen("b").up && !seen("a").up);
     assert_eq!(seen("b").weight, 7);
@@ -181,15 +181,15 @@ fn a_hard_stop_distinguishes_old_sessions_from_new_ones_after_many_commands() {
     let clients = &generation.process.clients;
     let enter =
         |generation_id| clients.register(generation_id, &generation.proxies[0], None, None, 0);
-    let began = proxy_io::clock::now();
+    let started_at = proxy_io::clock::now();
     let (old, new) = (enter(1), enter(80_000));
-    assert!((began..=proxy_io::clock::now()).contains(&new.since()));
+    assert!((started_at..=proxy_io::clock::now()).contains(&new.since()));
     assert_eq!(clients.hard_stop(Some(40_000)), 1);
     assert_eq!((old.cause(), new.cause()), (Some(sample::termination::Cause::Killed), None));
 }
 
 #[test]
-fn a_new_server_enters_its_pool_as_the_state_file_says() {
+fn a_new_server_starts_with_its_state_from_the_state_file() {
     let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n server s 192.0.2.1:80\n";
     let state = "1\n1 x 2 t 192.0.2.2 0 1 1 1 9 1 0 0 0 0 0 0 - 80 - 0 0 - - 0\n";
     let [before, new] = ["", " server t 192.0.2.2:80\n"].map(|more| {
@@ -203,7 +203,7 @@ fn a_new_server_enters_its_pool_as_the_state_file_says() {
 }
 
 #[test]
-fn a_new_server_gets_no_client_before_all_is_known_of_it() {
+fn a_new_server_gets_no_client_before_its_saved_and_tracked_state_apply() {
     let state = "1\n1 x 2 light 192.0.2.2 2 0 0 1 9 1 0 2 0 0 0 0 - 80 - 0 0 - - 0\n";
     let with = |more: &str| {
         let text = format!(

@@ -32,7 +32,7 @@ fn is_url_of(host: &[u8], target: &[u8]) -> bool {
     rest.and_then(|it| it.strip_prefix(host)).is_some_and(|path| path.starts_with(b"/"))
 }
 
-/// What a request means for a cache.
+/// How a request uses a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The request only reads its URL.
@@ -54,15 +54,15 @@ impl Purpose {
         match (self, earlier) {
             (Self::Read { .. }, Self::None) => Self::None,
             (
-                Self::Read { lookup: answer, store: keep },
-                Self::Read { lookup: earlier_lookup, store: kept },
-            ) => Self::Read { lookup: answer && earlier_lookup, store: keep && kept },
+                Self::Read { lookup, store },
+                Self::Read { lookup: earlier_lookup, store: earlier_store },
+            ) => Self::Read { lookup: lookup && earlier_lookup, store: store && earlier_store },
             _ => self,
         }
     }
 }
 
-/// What a request means for a cache.
+/// Decides how a request uses a cache.
 pub(crate) fn purpose(request: &Head) -> Purpose {
     // A request that a rule has turned into a `GET` may still get a response that depends on its body.
     let method = match request.original_method() {
@@ -128,12 +128,12 @@ pub(super) struct Freshness {
 }
 
 /// Whether a response may be stored, and how long, up to `max_age` seconds. `now` is in seconds since 1970.
-/// `overrules`: an `s-maxage` after `max-age=0` overrides it.
+/// `shared_overrides`: an `s-maxage` after `max-age=0` overrides it.
 pub(super) fn freshness(
     response: &Head,
     max_age: u64,
     now: u64,
-    overrules: bool,
+    shared_overrides: bool,
 ) -> Option<Freshness> {
     if response.status() != 200 || has_pragma(response) {
         return None;
@@ -148,7 +148,7 @@ pub(super) fn freshness(
             | Directive::Garbled => return None,
             Directive::SharedMaxAge(lifetime) => {
                 shared = Some(lifetime.filter(|seconds| *seconds > 0)?);
-                is_forbidden &= !overrules;
+                is_forbidden &= !shared_overrides;
             }
             Directive::MaxAge(Some(0)) => is_forbidden = true,
             Directive::MaxAge(lifetime) => private = Some(lifetime?),
@@ -210,10 +210,10 @@ mod tests {
 
     #[test]
     fn cacheability_and_lifetime_of_responses() {
-        let kept = |headers: &[(&str, &str)]| {
+        let freshness_of = |headers: &[(&str, &str)]| {
             freshness(&response(headers), 60, NOW, false).map(|result| (result.age, result.left))
         };
-        let lifetime = |value: &str| kept(&[("cache-control", value)]);
+        let lifetime = |value: &str| freshness_of(&[("cache-control", value)]);
         for (value, left) in [
             ("max-age=10", 10),
             ("MAX-AGE=\"10\"", 10),
@@ -241,20 +241,27 @@ mod tests {
             assert_eq!(lifetime(value), None, "{value}");
         }
         let later = "Sun, 06 Nov 1994 08:49:57 GMT";
-        assert_eq!(kept(&[("expires", later)]), Some((0, 20)));
-        assert_eq!(kept(&[("expires", later), ("cache-control", "max-age=5")]), Some((0, 5)));
-        assert_eq!(kept(&[("expires", "0"), ("etag", "\"a\"")]), None);
-        assert_eq!(kept(&[("etag", "\"a\"")]), Some((0, 60)));
-        assert_eq!(kept(&[("last-modified", later), ("pragma", "no-cache")]), None);
-        assert_eq!(kept(&[]), None);
-        for (age, kept_as) in [("5", Some((5, 10))), ("0", None), ("11", None), ("x", None)] {
-            assert_eq!(kept(&[("cache-control", "max-age=10"), ("age", age)]), kept_as, "{age}");
+        assert_eq!(freshness_of(&[("expires", later)]), Some((0, 20)));
+        assert_eq!(
+            freshness_of(&[("expires", later), ("cache-control", "max-age=5")]),
+            Some((0, 5))
+        );
+        assert_eq!(freshness_of(&[("expires", "0"), ("etag", "\"a\"")]), None);
+        assert_eq!(freshness_of(&[("etag", "\"a\"")]), Some((0, 60)));
+        assert_eq!(freshness_of(&[("last-modified", later), ("pragma", "no-cache")]), None);
+        assert_eq!(freshness_of(&[]), None);
+        for (age, expected) in [("5", Some((5, 10))), ("0", None), ("11", None), ("x", None)] {
+            assert_eq!(
+                freshness_of(&[("cache-control", "max-age=10"), ("age", age)]),
+                expected,
+                "{age}"
+            );
         }
         assert_eq!(freshness(&Head::response(404, b"", Version::Http11), 60, NOW, false), None);
     }
 
     #[test]
-    fn no_target_has_the_key_of_another_host() {
+    fn a_target_cannot_produce_the_key_of_another_host() {
         let of = |host: &str, target: &str| {
             key(&with(Head::request(b"GET", target.as_bytes(), Version::Http11), &[("host", host)]))
         };
@@ -266,22 +273,25 @@ mod tests {
 
     #[test]
     fn purpose_of_requests() {
-        let means = |method: &str, version, headers: &[(&str, &str)]| {
+        let purpose_of = |method: &str, version, headers: &[(&str, &str)]| {
             let request = with(Head::request(method.as_bytes(), b"/", version), headers);
             purpose(&with(request, &[("host", "x")]))
         };
         use Version::{Http10, Http11};
         let fresh = [("cache-control", "no-cache")];
-        assert_eq!(means("GET", Http11, &[]), Purpose::Read { lookup: true, store: true });
-        assert_eq!(means("HEAD", Http11, &[]), Purpose::Read { lookup: true, store: false });
-        assert_eq!(means("GET", Http11, &fresh), Purpose::Read { lookup: false, store: true });
+        assert_eq!(purpose_of("GET", Http11, &[]), Purpose::Read { lookup: true, store: true });
+        assert_eq!(purpose_of("HEAD", Http11, &[]), Purpose::Read { lookup: true, store: false });
+        assert_eq!(purpose_of("GET", Http11, &fresh), Purpose::Read { lookup: false, store: true });
         let no_store = [("cache-control", "max-stale=1, No-Store")];
-        assert_eq!(means("GET", Http11, &no_store), Purpose::Read { lookup: false, store: false });
-        assert_eq!(means("GET", Http11, &[("authorization", "x")]), Purpose::None);
-        assert_eq!(means("GET", Http10, &[]), Purpose::None);
-        assert_eq!(means("OPTIONS", Http11, &[]), Purpose::None);
-        assert_eq!(means("DELETE", Http11, &[("authorization", "x")]), Purpose::Invalidate);
-        assert_eq!(means("GET", Http11, &[("host", "www.example.com/a")]), Purpose::None);
+        assert_eq!(
+            purpose_of("GET", Http11, &no_store),
+            Purpose::Read { lookup: false, store: false }
+        );
+        assert_eq!(purpose_of("GET", Http11, &[("authorization", "x")]), Purpose::None);
+        assert_eq!(purpose_of("GET", Http10, &[]), Purpose::None);
+        assert_eq!(purpose_of("OPTIONS", Http11, &[]), Purpose::None);
+        assert_eq!(purpose_of("DELETE", Http11, &[("authorization", "x")]), Purpose::Invalidate);
+        assert_eq!(purpose_of("GET", Http11, &[("host", "www.example.com/a")]), Purpose::None);
     }
 
     #[test]
@@ -299,7 +309,7 @@ mod tests {
 
     #[test]
     fn conditional_requests() {
-        let known = |own: &str, headers: &[(&str, &str)]| {
+        let is_current = |own: &str, headers: &[(&str, &str)]| {
             let request = with(Head::request(b"GET", b"/", Version::Http11), headers);
             is_not_modified(&request, &response(&[("etag", own)]), NOW)
         };
@@ -312,13 +322,13 @@ mod tests {
             ("a", false),
             ("", false),
         ] {
-            assert_eq!(known("\"a\"", &[("if-none-match", tags)]), same, "{tags}");
-            assert_eq!(known("W/\"a\"", &[("if-none-match", tags)]), same, "{tags}");
+            assert_eq!(is_current("\"a\"", &[("if-none-match", tags)]), same, "{tags}");
+            assert_eq!(is_current("W/\"a\"", &[("if-none-match", tags)]), same, "{tags}");
         }
-        assert!(known("\"a,b\"", &[("if-none-match", "\"c\", \"a,b\"")]));
+        assert!(is_current("\"a,b\"", &[("if-none-match", "\"c\", \"a,b\"")]));
         let (at, before) = ("Sun, 06 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:36 GMT");
-        assert!(known("", &[("if-modified-since", at)]));
-        assert!(!known("", &[("if-modified-since", before)]));
-        assert!(!known("", &[("if-modified-since", at), ("if-none-match", "\"b\"")]));
+        assert!(is_current("", &[("if-modified-since", at)]));
+        assert!(!is_current("", &[("if-modified-since", before)]));
+        assert!(!is_current("", &[("if-modified-since", at), ("if-none-match", "\"b\"")]));
     }
 }

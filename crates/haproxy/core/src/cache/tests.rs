@@ -54,7 +54,7 @@ fn taken(cache: &Cache) -> usize {
 }
 
 #[test]
-fn a_configuration_that_a_client_holds_after_a_reload_has_no_objects() {
+fn a_reload_empties_the_caches_of_the_old_generation() {
     let files = Memory::new().with("h.cfg", "cache small\n total-max-size 1\n");
     let config = || haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config;
     clock::tick();

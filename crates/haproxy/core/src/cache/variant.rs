@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn clients_get_only_codings_that_they_accept() {
-        let kept =
+        let variant_for =
             |coding| variant(&[("vary", "Accept-Encoding"), ("content-encoding", coding)]).unwrap();
         for (coding, accepted, fits) in [
             ("gzip", "GZIP;q=0.8", true),
@@ -168,10 +168,10 @@ mod tests {
             ("identity", "gzip, *;q=0", false),
         ] {
             let client = accepts(&[("accept-encoding", accepted)]);
-            assert_eq!(kept(coding).matches(client), fits, "{coding} for '{accepted}'");
+            assert_eq!(variant_for(coding).matches(client), fits, "{coding} for '{accepted}'");
         }
-        assert!(kept("gzip").matches(accepts(&[])));
-        assert!(!kept("gzip").matches(None));
+        assert!(variant_for("gzip").matches(accepts(&[])));
+        assert!(!variant_for("gzip").matches(None));
     }
 
     #[test]

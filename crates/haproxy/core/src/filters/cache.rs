@@ -95,8 +95,8 @@ pub(crate) fn look_up(txn: &mut Transaction, name: &str) {
     txn.extensions.insert(Box::new(lookup));
 }
 
-/// Whether this request may get this response from a cache, or leave it there. If the proxy has authenticated the client,
-/// the page may be personal, and an anonymous client's page may be the wrong one.
+/// Whether this request may get this response from a cache, or store it there. If the proxy has authenticated the
+/// client, the page may be personal, and an anonymous client's page may be the wrong one.
 fn may_share(txn: &Transaction, response: &Head) -> bool {
     let has_certificate = txn.client.tls.as_ref().is_some_and(|tls| !tls.peer.is_empty());
     !(has_certificate || txn.record.has_credentials.get()) || policy::allows_sharing(response)
@@ -180,8 +180,8 @@ pub(crate) fn is_cached(txn: &Transaction) -> bool {
     txn.extensions.get::<CacheLookup>().is_some_and(|lookup| lookup.hit.is_some())
 }
 
-/// Starts the cache copies of a response whose body is received with the framing `came`, and forwarded with `sent`.
-pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<CacheWriter> {
+/// Starts the cache copies of a response whose body is received with the framing `received`, and forwarded with `sent`.
+pub(crate) fn copies(txn: &mut Transaction, received: Framing, sent: Framing) -> Vec<CacheWriter> {
     let Some(lookup) = txn.extensions.get_mut::<CacheLookup>() else { return Vec::new() };
     let mut copies = std::mem::take(&mut lookup.copies);
     copies.retain(|copy| copy.head().is_some_and(|head| may_share(txn, head)));
@@ -196,7 +196,7 @@ pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec
     for copy in &mut copies {
         // Filters declared after a cache run on each of its hits, so it must store the unfiltered body.
         copy.is_unfiltered = before.contains(&copy.cache.settings.name);
-        copy.set_framing(if copy.is_unfiltered { came } else { sent });
+        copy.set_framing(if copy.is_unfiltered { received } else { sent });
     }
     copies.sort_by_key(|copy| !copy.is_unfiltered);
     copies
@@ -223,8 +223,8 @@ pub(crate) fn cached_response(
 ) -> Option<(Side, Framing)> {
     let Hit { cache, object, not_modified } =
         txn.extensions.get_mut::<CacheLookup>()?.hit.take()?;
-    let (came, age) = object.received;
-    let age = age + (clock::now_with_suspended() - came) / 1000;
+    let (received_at, age) = object.received;
+    let age = age + (clock::now_with_suspended() - received_at) / 1000;
     txn.response.clone_from(&object.head);
     txn.response.add(b"age", age.to_string().as_bytes());
     if not_modified {

@@ -1,8 +1,8 @@
 //! Hashes the passwords of `userlist` users on a thread of its own, so that only the requests that need a hash wait for
 //! one.
 //!
-//! Client addresses take turns, and so do the user names of one address. A client that floods the queue therefore delays
-//! another by at most one hash for each of that client's own, and it is the one whose checks a full queue drops.
+//! Client addresses take turns, and so do the user names of one address. A client that floods the queue therefore
+//! delays each check of another client by at most one hash, and a full queue drops the flooding client's checks.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -72,7 +72,7 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The thread. It ends when nothing waits.
+/// The body of the hashing thread. It ends when the queue is empty.
 fn hash_all(shared: &Mutex<Queue>) {
     // With `cpu-map`, it would share the processor of the worker that started it.
     let _ = sys::sched::reset_affinity();

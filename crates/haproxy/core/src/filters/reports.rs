@@ -139,7 +139,7 @@ pub(crate) fn report(txn: &mut Transaction, head_only: bool) -> Option<(Side, Fr
         Version::Http10 => Framing::UntilClose,
         _ => Framing::Chunked,
     };
-    // A piece can exceed `PIECE` by the object that has filled it.
+    // A chunk can exceed `REPORT_CHUNK_SIZE` by its last object.
     let (ours, theirs) = Socket::pair(REPORT_CHUNK_SIZE + REPORT_CHUNK_SIZE / 4);
     if framing != Framing::None {
         let generation = Arc::clone(&txn.generation);

@@ -53,7 +53,7 @@ pub(crate) fn evaluate(
     inputs: &Inputs<'_>,
 ) -> Option<Value<'static>> {
     let scripts = generation.config.global.scripts.as_ref()?;
-    let (kind, what) = match call.input {
+    let (kind, label) = match call.input {
         Some(_) => (Kind::Converter, "Lua converter"),
         None => (Kind::Fetch, "Lua sample-fetch"),
     };
@@ -72,18 +72,18 @@ pub(crate) fn evaluate(
     context.of_response = inputs.record.connect >= 0;
     let step = run.go(&mut context, &mut priv_value, args);
     store_priv(inputs, priv_value);
-    let why = match step {
+    let reason = match step {
         // As in HAProxy the last of several results counts.
         Step::Done(mut values) => return values.pop().map(to_value),
-        Step::Wait(what, mut values) if what == "done" => {
+        Step::Wait(operation, mut values) if operation == "done" => {
             values.truncate(1);
             return values.pop().map(to_value);
         }
-        Step::Wait(what, _) if matches!(&*what, "reply" | "close") => return None,
+        Step::Wait(operation, _) if matches!(&*operation, "reply" | "close") => return None,
         Step::Wait(..) | Step::Yield => "yield not allowed".to_owned(),
-        Step::Failed(why) => why,
+        Step::Failed(reason) => reason,
     };
-    log_error(generation, &format!("{what} '{}': {why}.", call.name));
+    log_error(generation, &format!("{label} '{}': {reason}.", call.name));
     inputs.record.rule_error.set(Some(RuleError::Script));
     None
 }
@@ -126,8 +126,8 @@ fn apply_deferred_changes(txn: &mut Transaction) {
     let Some(private) = txn.script_data.get_mut() else { return };
     let Some(ScriptState { changes, .. }) = private.downcast_mut() else { return };
     for (name, args) in std::mem::take(changes) {
-        if let Err(why) = host::apply_change(txn, &name, &host::Args(args)) {
-            log_error(&txn.generation, &format!("Lua sample-fetch: {why}."));
+        if let Err(reason) = host::apply_change(txn, &name, &host::Args(args)) {
+            log_error(&txn.generation, &format!("Lua sample-fetch: {reason}."));
             txn.record.rule_error.set(Some(RuleError::Script));
         }
     }

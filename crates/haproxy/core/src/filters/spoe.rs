@@ -97,9 +97,7 @@ impl EngineState {
             failed: AtomicU64::default(),
         }
     }
-}
 
-impl EngineState {
     /// Whether more queries are waiting than were acknowledged in the last second, so that another connection may help.
     fn needs_more_connections(&self) -> bool {
         let busy = self.in_flight.load(Ordering::Relaxed);
@@ -111,11 +109,11 @@ impl EngineState {
         let Some(max_rate) = self.config.connection_rate else { return true };
         let mut all = lock(&self.connections);
         let rate = all.entry(current_number()).or_default();
-        let may = rate.read() < max_rate;
-        if may {
+        let is_allowed = rate.read() < max_rate;
+        if is_allowed {
             rate.count();
         }
-        may
+        is_allowed
     }
 
     /// Keeps a connection for the next query.
@@ -175,7 +173,6 @@ struct EngineRun {
 /// What triggers a query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Trigger<'a> {
-    /// An event.
     Event(Event),
     /// `send-spoe-group`: the group.
     Group(&'a str),
@@ -441,12 +438,12 @@ impl Agents<'_> {
     /// Applies an agent's actions. Invalid variable names are ignored.
     fn apply_actions(&mut self, engine: &Engine, actions: Vec<Action>) {
         for Action { scope, name, value } in actions {
-            let fits =
+            let is_valid =
                 |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-            if name.is_empty() || !name.bytes().all(fits) {
+            if name.is_empty() || !name.bytes().all(is_valid) {
                 continue;
             }
-            let may_make = scope != Scope::Process
+            let may_create = scope != Scope::Process
                 || engine.force_set_var
                 || engine.registered.contains(&name);
             let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
@@ -454,7 +451,7 @@ impl Agents<'_> {
                 let Generation { config, variables, .. } = &*self.txn.generation;
                 config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
             };
-            if may_make || is_known() {
+            if may_create || is_known() {
                 set_variable(self.txn, &name, value);
             }
         }
@@ -525,9 +522,9 @@ async fn query_agent(
     let generation = &txn.generation;
     let back = generation.backend(&engine.config.backend).ok_or(ErrorCode::TIMEOUT)?;
     let request = txn.record.number;
-    let query_pipelined = async |line: &Pipeline| {
-        let response = line.query(request, payload).await;
-        line.yield_slot();
+    let query_pipelined = async |pipeline: &Pipeline| {
+        let response = pipeline.query(request, payload).await;
+        pipeline.yield_slot();
         response
     };
     let (mut closed, started) = (0, clock::now());
@@ -538,7 +535,7 @@ async fn query_agent(
             || matches!(&acquired, AgentConnection::Exclusive(connection, _) if !connection.reused);
         times.sent.set(Some(clock::now()));
         let response = match acquired {
-            AgentConnection::Shared(line) => query_pipelined(&line).await,
+            AgentConnection::Shared(pipeline) => query_pipelined(&pipeline).await,
             AgentConnection::Exclusive(connection, slot)
                 if connection.agent_capabilities.pipelines =>
             {
@@ -566,13 +563,13 @@ async fn query_exclusive(
     request: u64,
     payload: &[u8],
 ) -> Result<Vec<Action>, ErrorCode> {
-    let of = frame::ids(request, connection.uses.into());
-    let Ok(notification) = frame::notify(of, payload, connection.agent_capabilities) else {
+    let ids = frame::ids(request, connection.uses.into());
+    let Ok(notification) = frame::notify(ids, payload, connection.agent_capabilities) else {
         engine.keep_idle(connection, slot.server());
         return Err(ErrorCode::TOO_BIG);
     };
     connection.side.transport.send(&notification).await.map_err(|_| Status::IO)?;
-    match read_ack(&mut connection, of).await {
+    match read_ack(&mut connection, ids).await {
         Ok(actions) => {
             connection.uses += 1;
             engine.keep_idle(connection, slot.server());

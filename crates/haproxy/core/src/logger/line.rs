@@ -117,12 +117,12 @@ pub(super) fn connect(proxy: &Proxy, record: &Record) -> String {
     super::address(&mut text, record.client);
     text.push_str(" to ");
     super::address(&mut text, record.frontend_address);
-    let _ = write!(text, " ({}/{})", proxy.name, super::mode_word(proxy.mode));
+    let _ = write!(text, " ({}/{})", proxy.name, super::mode_name(proxy.mode));
     text
 }
 
 /// The line of a connection that never became a session.
-pub(super) fn refused(record: &Record, client: &Connection, why: &str) -> String {
+pub(super) fn refused(record: &Record, client: &Connection, reason: &str) -> String {
     let mut text = String::new();
     super::address(&mut text, record.client);
     let _ = write!(text, " [{}] {}/", accept_date(record.accepted), record.frontend);
@@ -130,7 +130,7 @@ pub(super) fn refused(record: &Record, client: &Connection, why: &str) -> String
         None => write!(text, "{}", client.listener),
         Some(name) => write!(text, "{name}"),
     };
-    let _ = write!(text, ": {why}");
+    let _ = write!(text, ": {reason}");
     text
 }
 
@@ -165,7 +165,7 @@ mod tests {
         line.replace(&format!("[{pid}]"), "[PID]").replace(&format!(" {pid} "), " PID ")
     }
 
-    /// Seen from haproxy 2.6.12 with one `log` line for each format; the hour depends on the zone.
+    /// Observed in HAProxy 2.6.12 with one `log` line for each format; the hour depends on the zone.
     #[test]
     fn each_format_has_the_header_that_haproxy_writes() {
         let local = header(LineFormat::Local, None, None, "");

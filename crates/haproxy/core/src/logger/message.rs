@@ -126,7 +126,7 @@ impl<'a> Message<'a> {
             (LineFormat::Default, _) if is_rewritten => LineFormat::Rfc3164,
             _ => format,
         };
-        let old = |host: &str| {
+        let rfc3164_header = |host: &str| {
             let space = if host.is_empty() { "" } else { " " };
             let name = match (tag, process) {
                 ("", _) => String::new(),
@@ -137,15 +137,15 @@ impl<'a> Message<'a> {
         };
         let header = match format {
             LineFormat::Default if self.priority.is_none() => String::new(),
-            LineFormat::Default if host.is_empty() && !tag.is_empty() => old(""),
+            LineFormat::Default if host.is_empty() && !tag.is_empty() => rfc3164_header(""),
             LineFormat::Default => return [format!("<{priority}>").as_bytes(), self.rest].concat(),
             LineFormat::Raw => String::new(),
             LineFormat::Short => format!("<{}>", priority % 8),
             LineFormat::Priority => format!("<{priority}>"),
             LineFormat::Timed => format!("<{}>{} ", priority % 8, time.iso(now)),
             LineFormat::Iso => format!("{} ", time.iso(now)),
-            LineFormat::Local => old(""),
-            LineFormat::Rfc3164 => old(if host.is_empty() { "localhost" } else { host }),
+            LineFormat::Local => rfc3164_header(""),
+            LineFormat::Rfc3164 => rfc3164_header(if host.is_empty() { "localhost" } else { host }),
             LineFormat::Rfc5424 => {
                 let words = [host, tag, process, kind, data];
                 let words = words.map(|word| if word.is_empty() { "-" } else { word });
@@ -289,8 +289,8 @@ mod tests {
         let new = r#"<14>1 2026-12-07T09:57:46Z host tag 7 id [a b="\]"][c] text"#;
         for line in [new, "<14>Dec  7 09:57:46 host tag[7]: text"].map(str::as_bytes) {
             for (before, after) in (0..line.len()).map(|at| (&line[..at], &line[at + 1..])) {
-                for odd in [&b""[..], b" ", b"0", b"\\", b"]", b"\xff", "é".as_bytes()] {
-                    let line = [before, odd, after].concat();
+                for damage in [&b""[..], b" ", b"0", b"\\", b"]", b"\xff", "é".as_bytes()] {
+                    let line = [before, damage, after].concat();
                     for format in
                         [Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Default]
                     {

@@ -57,14 +57,14 @@ impl Batch {
     }
 
     /// Groups whole lines into chunks of at most `limit` bytes; a longer line is a chunk of its own.
-    fn pieces(&self, limit: usize) -> impl Iterator<Item = &[u8]> {
+    fn chunks(&self, limit: usize) -> impl Iterator<Item = &[u8]> {
         let (mut start, mut ends) = (0, &self.ends[..]);
         std::iter::from_fn(move || {
             let count = ends.partition_point(|end| end - start <= limit).max(1);
             let end = *ends.get(count - 1)?;
-            let piece = &self.bytes[start..end];
+            let chunk = &self.bytes[start..end];
             (start, ends) = (end, &ends[count..]);
-            Some(piece)
+            Some(chunk)
         })
     }
 
@@ -79,7 +79,6 @@ struct Queue {
     batch: Batch,
     /// The `size` of its ring, or `log-bufsize`.
     capacity: usize,
-    /// The timeouts of its ring.
     timeouts: RingTimeouts,
     /// The thread is asleep and must be woken.
     idle: bool,
@@ -340,8 +339,8 @@ impl Writer {
                 let lines: Vec<_> = batch.lines().map(|line| [IoSlice::new(line)]).collect();
                 let (mut next, mut lost) = (0, 0);
                 while next < lines.len() {
-                    let some = &lines[next..lines.len().min(next + DATAGRAMS_PER_CALL)];
-                    match send_datagrams(socket, some, *to) {
+                    let group = &lines[next..lines.len().min(next + DATAGRAMS_PER_CALL)];
+                    match send_datagrams(socket, group, *to) {
                         Ok(sent) => next += sent.max(1),
                         Err(Errno::EINTR) => {}
                         Err(error) => {
@@ -376,7 +375,7 @@ impl Writer {
             }
             Self::File(file) => {
                 let Some(file) = file else { return all };
-                if batch.pieces(PIPE_BUF).all(|piece| file.write_all(piece).is_ok()) {
+                if batch.chunks(PIPE_BUF).all(|chunk| file.write_all(chunk).is_ok()) {
                     0
                 } else {
                     all
@@ -502,7 +501,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_descriptor_gets_whole_lines_in_writes_that_a_pipe_does_not_divide() {
+    fn a_descriptor_gets_whole_lines_in_atomic_writes() {
         let (ours, theirs) = UnixDatagram::pair().unwrap();
         let mut writer = Writer::File(Some(Box::new(File::from(std::os::fd::OwnedFd::from(ours)))));
         let mut batch = Batch::default();
@@ -517,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_the_server_closes_ends_without_another_line() {
+    fn an_idle_connection_is_closed_when_its_server_closes() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let sink = Sink::Tcp(server.local_addr().unwrap(), false, None);
         let outlet = Outlet::open(sink, None, &Arc::default(), &Arc::default());
@@ -529,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_syslog_server_that_comes_back_gets_what_was_logged_meanwhile() {
+    fn a_reconnected_syslog_server_gets_the_queued_lines() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let to = server.local_addr().unwrap();
         let outlet =

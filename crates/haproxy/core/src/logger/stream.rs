@@ -42,7 +42,6 @@ pub(super) static OWN_CONNECTIONS: LazyLock<ConnectionList> =
 /// The TLS settings for a server. Certificates may be replaced while lines are queued.
 pub(super) type SharedTlsSettings = Arc<Mutex<Arc<ClientTls>>>;
 
-/// The address of a log server.
 pub(super) enum ServerAddress {
     Ip(SocketAddr, Option<Box<Source>>),
     Unix(PathBuf),
@@ -89,7 +88,7 @@ struct Connection {
 
 impl Stream {
     /// # Errors
-    /// The settings of TLS cannot be used.
+    /// The TLS settings are invalid.
     pub(super) fn new(
         to: ServerAddress,
         octet_counting: bool,
@@ -188,7 +187,7 @@ impl Stream {
 
     fn connect(&mut self) -> io::Result<Connection> {
         let mut attempt = tls::Attempt::default();
-        let made = loop {
+        let connected = loop {
             let mut open = self.connect_socket()?;
             if let Some(old) = self.tls.as_mut().filter(|it| it.is_outdated()) {
                 *old = TlsState::new(&old.newest).map_err(io::Error::other)?;
@@ -203,11 +202,11 @@ impl Stream {
             }
             break Ok(open);
         };
-        let should_log = !std::mem::replace(&mut self.has_logged_error, made.is_err());
-        made.inspect_err(|error| {
+        let should_log = !std::mem::replace(&mut self.has_logged_error, connected.is_err());
+        connected.inspect_err(|error| {
             if should_log {
-                let why = tls::describe_server_error(error);
-                log::warn!("log lines for {} are queued: {why}", self.to);
+                let reason = tls::describe_server_error(error);
+                log::warn!("log lines for {} are queued: {reason}", self.to);
             }
         })
     }

@@ -26,19 +26,19 @@ impl Rendered {
     /// The key of the message that no profile overrides. The key of a format is its address.
     pub(super) const USUAL: usize = 0;
 
-    /// Forgets everything, for a new line.
+    /// Clears all renderings, for a new line.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.key = None;
         self.earlier.clear();
     }
 
-    /// Makes the text of this format the current one.
+    /// Renders a format into `bytes`, unless an earlier target has rendered it.
     pub(super) fn render(&mut self, format: &Format, inputs: &Inputs<'_>) {
         self.fill(std::ptr::from_ref(format).addr(), |out| format.render(inputs, out));
     }
 
-    /// Makes the text of this key the current one. `write` is called only for a new key.
+    /// Puts the text of this key into `bytes`. `write` is called only for a new key.
     pub(super) fn fill(&mut self, key: usize, write: impl FnOnce(&mut Vec<u8>)) {
         match self.key.replace(key) {
             Some(last) if last == key => return,

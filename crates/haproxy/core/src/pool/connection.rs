@@ -10,7 +10,6 @@ use sample::inputs::Connection;
 
 use super::spec::ConnectSpec;
 
-/// A connection to a server.
 #[derive(Debug)]
 pub(crate) struct ServerConnection {
     /// The transport and its buffers.
@@ -116,14 +115,14 @@ pub(crate) enum ConnectError {
 /// A failed connection attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure {
-    pub why: ConnectError,
+    pub reason: ConnectError,
     /// Another request shared the attempt and counts it against the server, which has failed only once.
     pub is_shared: bool,
 }
 
 impl From<ConnectError> for Failure {
-    fn from(why: ConnectError) -> Self {
-        Self { why, is_shared: false }
+    fn from(reason: ConnectError) -> Self {
+        Self { reason, is_shared: false }
     }
 }
 
@@ -141,7 +140,6 @@ impl From<io::Error> for ConnectError {
 /// The capabilities from an SPOE agent's hello.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AgentCapabilities {
-    /// The maximum frame size.
     pub max_frame_size: usize,
     /// The agent accepts fragmented payloads.
     pub fragments: bool,

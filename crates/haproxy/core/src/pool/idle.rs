@@ -76,7 +76,7 @@ impl Demand {
     }
 }
 
-/// Stands for an idle HTTP/2 connection until its thread drops this. It is counted unless it is private to one client.
+/// Represents an idle HTTP/2 connection until its thread drops this. It is counted unless it is private to one client.
 #[derive(Debug)]
 pub(crate) struct IdleMultiplexed(Option<Arc<IdlePool>>);
 

@@ -17,9 +17,7 @@ pub enum Protocol {
     /// HTTP/1, or opaque bytes.
     #[default]
     Plain,
-    /// HTTP/2
     Http2(Settings),
-    /// FastCGI
     FastCgi(http::fcgi::Settings),
     /// Negotiated in the TLS handshake (ALPN).
     Negotiated(Settings),
@@ -30,7 +28,6 @@ pub enum Protocol {
 pub struct ConnectSpec {
     /// The identity of the connection's server or, without one, of its backend.
     pub(crate) owner: usize,
-    /// The destination.
     pub to: ConnectAddress,
     /// `socks4`: the proxy that relays the connection.
     pub via: Option<SocketAddr>,
@@ -52,7 +49,6 @@ pub struct ConnectSpec {
     pub interface: Option<String>,
     /// The network namespace of the socket.
     pub namespace: Option<String>,
-    /// The TLS connector.
     pub tls: Option<Arc<Connector>>,
     /// The server name for TLS (SNI).
     pub name: Option<String>,
@@ -78,10 +74,8 @@ pub struct ConnectSpec {
     pub generation_id: u64,
 }
 
-/// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ConnectAddress {
-    /// An IP address and port.
     Ip(SocketAddr),
     /// A Unix socket; in the abstract namespace if it starts with a NUL.
     Unix(Vec<u8>),

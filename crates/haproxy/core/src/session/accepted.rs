@@ -18,13 +18,11 @@ use crate::upstream::multiplexed;
 /// An accepted connection on its way to its worker thread.
 #[derive(Debug)]
 pub struct Accepted {
-    /// The client's socket.
     pub socket: AcceptedSocket,
     /// Its addresses and its listener.
     pub connection: Connection,
     /// The `bind` line that accepted it.
     pub bind_state: Arc<BindState>,
-    /// The frontend.
     pub front: Arc<ProxyState>,
     /// The generation that accepted it.
     pub generation: Arc<Generation>,

@@ -96,11 +96,11 @@ pub(crate) async fn establish(
 
     // Headers of other proxies, then TLS.
     txn.stage = Stage::Session;
-    if let Err(HeaderError(number, why)) =
+    if let Err(HeaderError(number, reason)) =
         preface.read(&mut stream, &mut txn, (&mut timer, deadline)).await
     {
         txn.client.error = number;
-        txn.generation.logger().log_refused(&config, &txn.plain_inputs(), why);
+        txn.generation.logger().log_refused(&config, &txn.plain_inputs(), reason);
         stream.reset_on_drop();
         return None;
     }
@@ -202,11 +202,11 @@ async fn negotiate_tls(
                 txn.client.error = 30;
             }
             txn.client.tls = tls_info.map(Arc::from);
-            let why = txn.client.error_text();
-            let explained = hint.map(|hint| format!("{why} ({hint})"));
-            let why = explained.as_deref().unwrap_or(why);
+            let reason = txn.client.error_text();
+            let explained = hint.map(|hint| format!("{reason} ({hint})"));
+            let reason = explained.as_deref().unwrap_or(reason);
             txn.count_front(|counters| &counters.tls[2]);
-            txn.generation.logger().log_refused(&txn.front.config, &txn.plain_inputs(), why);
+            txn.generation.logger().log_refused(&txn.front.config, &txn.plain_inputs(), reason);
             None
         }
     }
@@ -223,8 +223,8 @@ async fn tls_handshake(
         // The QUIC handshake started before the connection was accepted.
         #[cfg(feature = "http3")]
         Transport::Quic(mut connection) => {
-            let txn = connection.handshake().await?;
-            Ok((Transport::Quic(connection), txn))
+            let session = connection.handshake().await?;
+            Ok((Transport::Quic(connection), session))
         }
         _ => Err(std::io::ErrorKind::Unsupported.into()),
     }

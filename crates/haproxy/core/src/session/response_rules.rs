@@ -34,7 +34,6 @@ pub(super) struct IncomingResponse<'a> {
     pub(super) server: &'a mut Side,
     /// The rest of the request, which is forwarded while rules wait.
     pub(super) up: &'a mut Flow,
-    /// The framing of the response body.
     pub(super) framing: Framing,
 }
 
@@ -145,7 +144,8 @@ impl ResponseRules<'_, '_> {
         }
         // However long a rule waits for a body, `timeout server` applies.
         let back = session.txn.back.as_ref().filter(|_| is_required);
-        let timeout = back.map_or(Millis::MAX, |back| session.silence_limits(back, false).server);
+        let timeout =
+            back.map_or(Millis::MAX, |back| session.inactivity_timeouts(back, false).server);
         let deadline = self.deadline.min(clock::now().saturating_add(timeout));
         let Session { txn, client, timer, .. } = session;
         match flow::read_more_response(

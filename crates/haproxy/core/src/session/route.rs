@@ -214,7 +214,11 @@ impl Session {
     }
 
     /// The inactivity timeouts of client and server. `tunnel`: bytes are forwarded without inspection.
-    pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> InactivityTimeouts {
+    pub(crate) fn inactivity_timeouts(
+        &self,
+        back: &ProxyState,
+        tunnel: bool,
+    ) -> InactivityTimeouts {
         // UDP has no end of stream to pass on to the server.
         let half_close_on_timeout = back.config.mode != Mode::Udp;
         // UDP sessions end only by timeout. A `timeout tunnel` of an hour in `defaults` would exhaust `maxconn`.

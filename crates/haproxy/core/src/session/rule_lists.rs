@@ -141,12 +141,12 @@ impl Session {
             let visible = list.visible(&self.client.input);
             let received =
                 L::received(Bytes { data: &visible.data, complete: visible.is_complete });
-            let opening = self.txn.inspect_state;
+            let saved_state = self.txn.inspect_state;
             if visible.awaits_response_body {
                 self.txn.inspect_state = InspectState::ResponseBodyPending;
             }
             let mut verdict = rules::run(rules, &mut index, &mut self.txn, received);
-            self.txn.inspect_state = opening;
+            self.txn.inspect_state = saved_state;
             self.txn.overrides.waiting =
                 verdict.waiting_rule(rules, index).map(|it| Waiting::Rule(it.span));
 
@@ -259,9 +259,9 @@ impl Session {
             stream.ignore_body();
         }
         let time = self.txn.tarpit_timeout(&proxy.config);
-        let over = self.timer.until(started.saturating_add(time));
+        let waiting = self.timer.until(started.saturating_add(time));
         // A client that closes its connection frees its `maxconn` slot.
-        unless_gone(Some((&mut self.client, Gone::Always)), over).await;
+        unless_gone(Some((&mut self.client, Gone::Always)), waiting).await;
         self.txn.record.request = -1;
         self.txn.record.queue = (clock::now() - started) as i64;
         Abort::Respond(local_response::reply(&mut self.txn, reply))

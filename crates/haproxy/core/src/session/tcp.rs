@@ -100,9 +100,9 @@ impl Session {
 
     /// Routes the stream, connects to a server and forwards both directions. `true`: it switches to HTTP instead.
     async fn forward_tcp(&mut self, up: &mut Flow, down: &mut Flow) -> Result<bool, Abort> {
-        let claim = TaskGuard::of(&self.txn);
+        let task_guard = TaskGuard::of(&self.txn);
         let Some(back) = self.route_tcp().await? else { return Ok(true) };
-        let claim = claim.filter(|_| TaskGuard::is_needed(&self.txn, &back));
+        let task_guard = task_guard.filter(|_| TaskGuard::is_needed(&self.txn, &back));
         let _session = CountedSession::start(&back.back);
         let (mut connection, _slot) = {
             let mut attempts = Attempts::new(&self.txn, &back);
@@ -135,7 +135,7 @@ impl Session {
         let mut incoming =
             IncomingResponse { server: &mut connection.side, up, framing: Framing::UntilClose };
         self.run_response_rules(&back, rules, *delay, &mut incoming).await?;
-        drop(claim);
+        drop(task_guard);
         self.apply_marks();
         if back.phases.response.contains(&ResponsePhase::StoreResponse) {
             self.store_response(&back, &incoming);
@@ -147,7 +147,7 @@ impl Session {
             up.ends_by_reset = back.config.options.no_linger;
             down.filter = filter::for_body(&self.txn, true, Framing::UntilClose);
         }
-        let limits = self.silence_limits(&back, true);
+        let limits = self.inactivity_timeouts(&back, true);
         self.attach_meters(up, down);
         let mut exchange =
             Exchange { client: &mut self.client, server: &mut connection.side, up, limits };

@@ -32,7 +32,6 @@ pub type Statistics = Vec<(&'static str, Datum)>;
 pub struct LocalResponse {
     /// Its status line and headers, without `content-length`.
     pub head: Head,
-    /// Its body.
     pub body: LocalBody,
 }
 

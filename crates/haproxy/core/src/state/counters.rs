@@ -138,7 +138,6 @@ impl Counters {
         self.bytes_out.load(Ordering::Relaxed) + self.local_bytes[1].load(Ordering::Relaxed)
     }
 
-    /// Counts the end of a session.
     pub fn end_session(&self) {
         self.sessions.fetch_sub(1, Ordering::Relaxed);
     }
@@ -239,7 +238,6 @@ impl Times {
 pub struct CountedSession(Arc<Counters>);
 
 impl CountedSession {
-    /// Counts a new session.
     pub fn start(counters: &Arc<Counters>) -> Self {
         counters.start_session();
         let now = clock::now() as i64;

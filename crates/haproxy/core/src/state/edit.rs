@@ -75,7 +75,7 @@ mod tests {
         let list = |text: &str| -> SharedList<_> {
             text.bytes().map(|it| Arc::clone(&letters[usize::from(it)])).collect()
         };
-        for (old, new, places, added) in [
+        for (old, new, expected, added) in [
             ("abcd", "abc", "012-", ""),
             ("ac", "abc", "02", "b"),
             ("abc", "axc", "0-2", "x"),
@@ -85,8 +85,9 @@ mod tests {
         ] {
             let (before, after) = (list(old), list(new));
             let edit = Edit::between(&before, &after);
-            let place = |index| edit.destination(index).map_or("-".to_owned(), |it| it.to_string());
-            assert_eq!((0..old.len()).map(place).collect::<String>(), places, "{old} {new}");
+            let new_index =
+                |index| edit.destination(index).map_or("-".to_owned(), |it| it.to_string());
+            assert_eq!((0..old.len()).map(new_index).collect::<String>(), expected, "{old} {new}");
             assert!(not_in(&after, Some(&before)).map(|(_, it)| **it).eq(added.bytes()));
         }
     }

@@ -31,7 +31,7 @@ struct InvalidMessage {
     /// The other side's proxy, and the server.
     other: Option<Arc<ProxyLabel>>,
     server: Option<(Arc<str>, u32)>,
-    why: Malformed,
+    error: Malformed,
     bytes: Vec<u8>,
 }
 
@@ -49,7 +49,7 @@ impl Errors {
         &self,
         parties: Parties<'_>,
         response: bool,
-        why: Malformed,
+        error: Malformed,
         bytes: &[u8],
     ) {
         let Parties { client, other, server } = parties;
@@ -59,7 +59,7 @@ impl Errors {
             client,
             other: other.map(|it| Arc::clone(&it.label)),
             server: server.map(|it| (Arc::clone(&it.config.name), it.config.id)),
-            why,
+            error,
             bytes: bytes[..bytes.len().min(MAX_CAPTURE)].to_vec(),
         };
         lock(&self.0)[usize::from(response)] = Some(invalid);
@@ -72,8 +72,8 @@ pub fn show<'a>(proxies: impl Iterator<Item = &'a Arc<ProxyState>>, side: Option
     let mut out =
         format!("Total events captured on [{}] : {total}\n", accept_date(SystemTime::now()));
     for proxy in proxies {
-        let kept = lock(&proxy.errors.0);
-        for (invalid, response) in kept.iter().zip([false, true]) {
+        let captures = lock(&proxy.errors.0);
+        for (invalid, response) in captures.iter().zip([false, true]) {
             if let Some(invalid) = invalid
                 && side.is_none_or(|side| side == response)
             {
@@ -86,7 +86,7 @@ pub fn show<'a>(proxies: impl Iterator<Item = &'a Arc<ProxyState>>, side: Option
 
 fn describe(out: &mut String, proxy: &ProxyState, invalid: &InvalidMessage, response: bool) {
     let (own, other) = if response { ("backend", "frontend") } else { ("frontend", "backend") };
-    let what = if response { "response" } else { "request" };
+    let kind = if response { "response" } else { "request" };
     let named = |name: &str, id: i64| format!("{name} (#{id})");
     let config = &proxy.config;
     let other_proxy = invalid.other.as_ref().map(|it| named(&it.name, it.id.into()));
@@ -98,7 +98,7 @@ fn describe(out: &mut String, proxy: &ProxyState, invalid: &InvalidMessage, resp
     // Writing to a string cannot fail.
     let _ = write!(
         out,
-        " \n[{}] {own} {} (#{}): invalid {what}\n  {other} {}, server {}, event #{}, src {client}\n  \
+        " \n[{}] {own} {} (#{}): invalid {kind}\n  {other} {}, server {}, event #{}, src {client}\n  \
          len {}, error at position {}: {}\n  \n",
         accept_date(invalid.when),
         config.name,
@@ -107,8 +107,8 @@ fn describe(out: &mut String, proxy: &ProxyState, invalid: &InvalidMessage, resp
         server.unwrap_or_else(none),
         invalid.number,
         invalid.bytes.len(),
-        invalid.why.at,
-        invalid.why.what,
+        invalid.error.at,
+        invalid.error.what,
     );
     let mut at = 0;
     for line in invalid.bytes.split_inclusive(|&byte| byte == b'\n') {

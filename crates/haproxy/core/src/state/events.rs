@@ -62,7 +62,12 @@ impl Events {
     }
 
     /// Reports that a limit was reached, at most once per interval. An empty `frontend` means the process.
-    pub fn report_limit(&self, kind: &'static str, frontend: &str, what: impl FnOnce() -> String) {
+    pub fn report_limit(
+        &self,
+        kind: &'static str,
+        frontend: &str,
+        message: impl FnOnce() -> String,
+    ) {
         if self.queue.get().is_none() {
             return;
         }
@@ -78,7 +83,7 @@ impl Events {
             limits.insert(key, Instant::now());
         }
         let subject = (!frontend.is_empty()).then_some(frontend);
-        self.report(|| event(Severity::Warning, subject, kind, &what(), None));
+        self.report(|| event(Severity::Warning, subject, kind, &message(), None));
     }
 
     /// Reports a change of a server's state. `reason` is as in the log, such as `reason: Layer4 timeout, …`.

@@ -147,11 +147,11 @@ impl Failures {
     /// Whether a failure to start a connection should be logged now. This rate-limits the message.
     pub(crate) fn may_log(&self) -> bool {
         let (now, history) = (clock::now(), &mut *lock(&self.0));
-        let may = now >= history.next_log;
-        if may {
+        let is_due = now >= history.next_log;
+        if is_due {
             history.next_log = now + LOG_INTERVAL;
         }
-        may
+        is_due
     }
 
     fn next_period(&self, totals: Totals) {
@@ -174,7 +174,7 @@ impl Failures {
             (kind.count, kind.last) = (kind.count + 1, now);
             kind.recent[1] += 1;
         } else {
-            // Clients can create kinds at will, which must not crowd out the one that matters.
+            // Clients can cause any number of kinds, so the oldest is dropped to make room for a new one.
             history.kinds.arrange_by_key(|kind| std::cmp::Reverse(kind.last));
             history.kinds.truncate(MAX_KINDS - 1);
             let kind = Kind {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_traffic_hides_no_outage() {
+    fn earlier_traffic_does_not_hide_an_outage() {
         let failures = Failures::default();
         let totals = |requests| Totals { requests, handshakes: 0 };
         let aborted = Termination::new(Cause::ServerAbort, Phase::Headers);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_leaves_room_for_a_new_kind() {
+    fn a_new_kind_is_recorded_when_the_list_is_full() {
         let failures = Failures::default();
         for number in 0..=MAX_KINDS {
             failures.handshake_failed(&std::io::Error::other(number.to_string()));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
+    fn an_idle_tunnel_has_not_failed_unless_its_server_never_responded() {
         let is_idle = |http, status, bytes_read| {
             let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
             let termination = Termination::new(Cause::ServerTimeout, Phase::Data);

@@ -53,8 +53,8 @@ pub fn observe_traffic(
     let reason =
         verdict.as_ref().map(|it| format!("reason: {}, info: \"{}\"", it.status.text(), it.info));
     let event = Event::Traffic(error.is_none());
-    let why = EventContext { reason: reason.as_deref(), ..EventContext::default() };
-    let changes = handle_event(generation, proxy, server, event, &why);
+    let context = EventContext { reason: reason.as_deref(), ..EventContext::default() };
+    let changes = handle_event(generation, proxy, server, event, &context);
     // Too many errors bring the next check forward.
     if changes.contains(&Change::CheckSoon) {
         server.checks.traffic_failures.fetch_add(1, Ordering::Relaxed);
@@ -75,18 +75,18 @@ pub(crate) fn observe_connect(
     failure: Option<&Failure>,
 ) {
     let Some(layer_7) = server.config.observe else { return };
-    let in_a_row = &server.checks.failed_connections;
+    let consecutive = &server.checks.failed_connections;
     match failure {
         None => {
-            in_a_row.store(0, Ordering::Relaxed);
+            consecutive.store(0, Ordering::Relaxed);
             if !layer_7 {
                 observe_traffic(generation, proxy, server, None);
             }
         }
-        Some(Failure { why: ConnectError::Exhausted, .. }) => {}
-        Some(Failure { is_shared: true, .. }) if in_a_row.load(Ordering::Relaxed) < 2 => {}
+        Some(Failure { reason: ConnectError::Exhausted, .. }) => {}
+        Some(Failure { is_shared: true, .. }) if consecutive.load(Ordering::Relaxed) < 2 => {}
         Some(_) => {
-            in_a_row.fetch_add(1, Ordering::Relaxed);
+            consecutive.fetch_add(1, Ordering::Relaxed);
             observe_traffic(generation, proxy, server, Some("L4 unsuccessful connection"));
         }
     }
@@ -177,7 +177,7 @@ pub fn handle_event(
     proxy: &ProxyState,
     server: &ServerState,
     event: Event,
-    why: &EventContext<'_>,
+    context: &EventContext<'_>,
 ) -> Vec<Change> {
     let newer = generation.process.newer(generation);
     if let Some(newer) = &newer {
@@ -199,12 +199,12 @@ pub fn handle_event(
         server.checks.outages.set(down, now);
         (changes, health.view(), was_leaving)
     };
-    // So is a server that leaves maintenance: it gets clients, and its check might otherwise wait for `downinter`.
+    // A server that leaves maintenance is checked soon too: it gets clients, and might otherwise wait for `downinter`.
     if check_enabled || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
         server.checks.check_soon.notify_one();
     }
     let log_check = || {
-        if let Some(check) = &why.check {
+        if let Some(check) = &context.check {
             let counted = changes.contains(&Change::Counted);
             if proxy.config.options.log_checks && (counted || check.status_changed) {
                 let text = check_log_line(proxy, server, check);
@@ -235,7 +235,7 @@ pub fn handle_event(
                     since(),
                 );
             }
-            // Only if the clients will find a server that is not a backup.
+            // Shut down backup sessions only if their clients will find an active server.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
                 if server.config.shut_backups_when_up
                     && !server.config.backup
@@ -252,17 +252,17 @@ pub fn handle_event(
             Change::CheckSoon => server.checks.check_soon.notify_one(),
             _ => {}
         }
-        if change.is_logged() && !why.silent {
+        if change.is_logged() && !context.silent {
             let level = match change.tail() {
                 // Losing a server that already got no new clients is not an alert.
                 Tail::Left if !was_leaving => level::ALERT,
                 Tail::Left | Tail::Online | Tail::None => level::NOTICE,
             };
-            let is_logged_with_check = why.check.is_some() && proxy.config.options.log_checks;
-            let published = why.check.as_ref().map(|it| it.verdict.published().to_string());
-            let reason = published.as_deref().or(why.reason);
+            let is_logged_with_check = context.check.is_some() && proxy.config.options.log_checks;
+            let published = context.check.as_ref().map(|it| it.verdict.published().to_string());
+            let reason = published.as_deref().or(context.reason);
             generation.process.events.report_server(proxy, server, change, reason);
-            let reason = why.reason.filter(|_| !is_logged_with_check);
+            let reason = context.reason.filter(|_| !is_logged_with_check);
             let text = pool.line(proxy, server, change, reason);
             log_event(generation, proxy, level, &text);
             match change {
@@ -279,7 +279,7 @@ pub fn handle_event(
     // A check that was only counted must not report an outage of a backend that has been empty from the start.
     if changes != [Change::Counted]
         && let Some(is_empty) = note_outage(proxy, now)
-        && !why.silent
+        && !context.silent
     {
         report_outage(generation, proxy, is_empty);
     } else {
@@ -288,8 +288,8 @@ pub fn handle_event(
     // Tracking servers are updated in reverse order of declaration.
     let followers = generation.followers(&proxy.config.name, &server.config.name);
     for (other, follower) in followers.into_iter().rev() {
-        let why = EventContext { silent: why.silent, ..EventContext::default() };
-        handle_event(generation, other, follower, Event::Tracked(view), &why);
+        let context = EventContext { silent: context.silent, ..EventContext::default() };
+        handle_event(generation, other, follower, Event::Tracked(view), &context);
     }
     changes
 }
@@ -450,8 +450,8 @@ pub fn sync_backend_outage(generation: &Generation, proxy: &ProxyState, is_failu
     let now = Time::from_millis(clock::tick());
     let pool = lock(&proxy.pool);
     let is_empty = pool.usable() == (0, 0);
-    let counts = !is_empty || proxy.outages.start(now) && is_failure;
-    if counts && proxy.outages.set(is_empty, now) {
+    let should_record = !is_empty || proxy.outages.start(now) && is_failure;
+    if should_record && proxy.outages.set(is_empty, now) {
         drop(pool);
         report_outage(generation, proxy, is_empty);
     }
@@ -466,8 +466,8 @@ impl PoolSnapshot {
         change: &Change,
         reason: Option<&str>,
     ) -> String {
-        let mark = if server.config.backup { "Backup " } else { "" };
-        let name = format!("{mark}Server {}/{}", proxy.config.name, server.config.name);
+        let prefix = if server.config.backup { "Backup " } else { "" };
+        let name = format!("{prefix}Server {}/{}", proxy.config.name, server.config.name);
         let mut text = match (change, &server.config.address.host, reason) {
             (Change::Released { cause: Cause::Resolution, .. }, Host::Name(host, _), _) => {
                 format!("{name} ('{host}') {change}")
@@ -482,7 +482,7 @@ impl PoolSnapshot {
             _ => format!("{name} {change}"),
         };
         let Self { active, backups, sessions, requeued, queued } = self;
-        let fallen_back = match (active, backups) {
+        let backup_note = match (active, backups) {
             (0, 1..) => " Running on backup.",
             _ => "",
         };
@@ -491,12 +491,12 @@ impl PoolSnapshot {
             Tail::None => write!(text, "."),
             Tail::Online => write!(
                 text,
-                ". {active} active and {backups} backup servers online.{fallen_back} \
+                ". {active} active and {backups} backup servers online.{backup_note} \
                  {requeued} sessions requeued, {queued} total in queue."
             ),
             Tail::Left => write!(
                 text,
-                ". {active} active and {backups} backup servers left.{fallen_back} \
+                ". {active} active and {backups} backup servers left.{backup_note} \
                  {sessions} sessions active, {requeued} requeued, {queued} remaining in queue."
             ),
         };
@@ -516,15 +516,15 @@ fn check_log_line(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -
         Some(Outcome::Stopping) => "conditionally succeeded",
         Some(Outcome::Failed) => "failed",
     };
-    let (count, of) = counter.share();
+    let (count, total) = counter.share();
     let state = match counter.is_up() {
         true if drained => "DRAIN",
         true => "UP",
         false => "DOWN",
     };
-    let mark = if server.config.backup { "backup " } else { "" };
+    let prefix = if server.config.backup { "backup " } else { "" };
     format!(
-        "{} check for {mark}server {}/{} {result}, {}, status: {count}/{of} {state}.",
+        "{} check for {prefix}server {}/{} {result}, {}, status: {count}/{total} {state}.",
         check.kind, proxy.config.name, server.config.name, check.verdict
     )
 }
@@ -556,8 +556,8 @@ mod tests {
         let text = "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
                     backend near\n server a 127.0.0.1:9 track web/a\n";
         let path = std::path::PathBuf::from("haproxy.cfg");
-        let here = haproxy_cfg::Memory::new().with(&path, text);
-        let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
+        let files = haproxy_cfg::Memory::new().with(&path, text);
+        let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &files).config;
         let generation = Generation::new(
             config.unwrap().into(),
             crate::state::Process::new(None).into(),

@@ -16,7 +16,7 @@ pub(crate) struct ProxyIndex {
     backends: Arc<HashMap<Name, ProxySerial>>,
     /// The backends from `add backend`, sorted.
     added: SharedList<(Name, ProxySerial)>,
-    /// Sorted.
+    /// Sorted by id.
     ids: SharedList<(u32, ProxySerial)>,
 }
 
@@ -98,7 +98,7 @@ impl<T> Positions<T> {
         Self { key, sorted: OnceLock::new() }
     }
 
-    /// The positions for `list`, which this edit has made of the indexed one.
+    /// The positions for `list`, which results from applying `edit` to the indexed list.
     pub(crate) fn edited(&self, edit: &Edit, list: &SharedList<Arc<T>>) -> Self {
         // For more than one new item, sorting at first use is cheaper.
         let Some(old) = self.sorted.get().filter(|_| edit.new.len() <= 1) else {
@@ -173,8 +173,8 @@ impl Trackers {
     /// Records that a proxy was replaced.
     pub(crate) fn update(&mut self, old: &Proxy, new: &Proxy) {
         let tracker = |(_, server): (usize, &Arc<Server>)| Tracker::of(new.serial, server);
-        for gone in not_in(&old.servers, Some(&new.servers)).filter_map(tracker) {
-            self.0.remove(self.0.partition_point(|it| *it < gone));
+        for removed in not_in(&old.servers, Some(&new.servers)).filter_map(tracker) {
+            self.0.remove(self.0.partition_point(|it| *it < removed));
         }
         for added in not_in(&new.servers, Some(&old.servers)).filter_map(tracker) {
             self.0.insert(self.0.partition_point(|it| *it < added), added);

@@ -11,7 +11,7 @@ use control::latency::{CLASSES, class};
 
 /// The upper bounds of the buckets of response times, in milliseconds.
 const RESPONSE_BOUNDS: [u64; 10] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000];
-/// The same for queue times. Each must be the longest time of its cell.
+/// The upper bounds for queue times. Each must be the longest time of its cell.
 const QUEUE_BOUNDS: [u64; 5] = [0, 10, 100, 1000, 10_000];
 
 /// The times of a backend's requests.
@@ -35,7 +35,6 @@ pub struct Buckets {
     pub cumulative: Vec<(u64, u64)>,
     /// The number of samples.
     pub count: u64,
-    /// The sum of the samples.
     pub sum: u64,
 }
 

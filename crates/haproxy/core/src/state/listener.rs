@@ -31,12 +31,11 @@ impl ListenerState {
         self.endpoint == other.endpoint && self.access == other.access
     }
 
-    /// Whether this `bind` line, which may be of another generation, listens at the same place.
+    /// Whether this `bind` line, which may be of another generation, listens on the same address.
     pub(crate) fn is_bound_by(&self, bind: &Bind) -> bool {
         self.access.network == bind.network && bind.endpoints.contains(&self.endpoint)
     }
 
-    /// The listener's name in statistics.
     pub fn display_name(&self) -> Cow<'_, str> {
         self.name.as_deref().map_or_else(|| format!("sock-{}", self.id).into(), Cow::from)
     }

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn denials_client_aborts_and_idle_tunnels_are_no_failures() {
+    fn denials_client_aborts_and_idle_tunnels_are_not_failures() {
         for (cause, phase, status, expected) in [
             (Cause::Normal, Phase::None, 500, true),
             (Cause::ServerAbort, Phase::Connect, 0, true),

@@ -1,5 +1,5 @@
-//! The overrides of `standfast server`: a layer above everything that files, commands, checks and agents say about a
-//! server.
+//! The overrides of `standfast server`. They take precedence over the state that files, commands, checks and agents
+//! give a server.
 //!
 //! The records belong to the process, so reloads keep them. They are applied to a server when one of its records
 //! changes or expires, when its address changes, and when it is built. Requests only see the result in the pool.
@@ -55,7 +55,6 @@ struct Index {
 type Located<'a> = (&'a ProxyState, &'a ServerState);
 
 impl Overrides {
-    /// The current records.
     pub fn records(&self) -> Records {
         lock(&self.0).records.clone()
     }
@@ -283,7 +282,7 @@ impl Records {
         }
     }
 
-    /// A server without its connections.
+    /// The listing of a server, with a connection count of 0.
     fn listed(&self, proxy: &ProxyState, server: &ServerState) -> Listed {
         let pool = lock(&proxy.pool);
         let member = proxy.pool_index(&pool, server).and_then(|index| pool.member(index)).copied();
@@ -326,7 +325,7 @@ impl Index {
     }
 }
 
-/// When a record changes by itself.
+/// The drain deadline and the expiry of a record.
 fn times(record: &Override) -> impl Iterator<Item = Timestamp> + use<> {
     let deadline = if let Action::Drain { deadline } = record.action { deadline } else { None };
     deadline.into_iter().chain(record.until)

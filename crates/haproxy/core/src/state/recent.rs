@@ -35,7 +35,7 @@ const MAX_CAUSES: usize = 256;
 const MAX_ROWS: usize = 16_384;
 /// Longer paths are truncated, in bytes.
 const MAX_PATH_LENGTH: usize = 128;
-/// Likewise for methods.
+/// Longer methods are truncated, in bytes.
 const MAX_METHOD_LENGTH: usize = 24;
 /// Threads beyond this number share a shard.
 const SHARDS: usize = 32;

@@ -53,7 +53,6 @@ impl Eq for ByNumber {}
 /// is kept small.
 #[derive(Debug)]
 pub struct SessionHandle {
-    /// The session's number.
     pub number: u64,
     /// See [`Self::since`]. Five bytes last for 34 years.
     since: [u8; 5],
@@ -89,7 +88,8 @@ pub struct LocalEndpoint {
     is_datagram: bool,
     /// The listener's counters (`option socket-stats`).
     counters: Option<Arc<Counters>>,
-    /// What streams of these connections get: the same counters, but no address, since they are not connections.
+    /// The endpoint for streams of these connections: the same counters, but no address, since they are not
+    /// connections.
     for_streams: Option<Arc<Self>>,
 }
 
@@ -197,10 +197,9 @@ impl SessionList {
 
     /// How many connections and streams there are.
     pub(crate) fn count(&self) -> usize {
-        self.shards.iter().map(|part| lock(part).len()).sum()
+        self.shards.iter().map(|shard| lock(shard).len()).sum()
     }
 
-    /// The session with this number.
     pub fn get(&self, number: u64) -> Option<Arc<SessionHandle>> {
         lock(self.shard(number)).get(&number).map(|it| Arc::clone(&it.0))
     }
@@ -218,8 +217,8 @@ impl SessionList {
     /// The matching sessions, the oldest first.
     fn matching(&self, is_wanted: impl Fn(&SessionHandle) -> bool) -> Vec<Arc<SessionHandle>> {
         let mut found = Vec::new();
-        for part in &self.shards {
-            found.extend(lock(part).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
+        for shard in &self.shards {
+            found.extend(lock(shard).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
         }
         found.arrange_by_key(|handle| handle.number);
         found
@@ -235,16 +234,15 @@ impl SessionList {
         all.len()
     }
 
-    /// Cancels all current sessions of a server.
     pub fn cancel_on_server(&self, server: &ServerState, cause: Cause) {
         self.cancel_on_server_since(server, cause, 0);
     }
 
     /// Like `cancel_on_server`, but spares sessions of generations before `first`.
     pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: Cause, first: u64) {
-        let at = server.identity();
+        let identity = server.identity();
         let is_affected =
-            |it: &SessionHandle| it.target() == at && (first == 0 || !it.is_older(first));
+            |it: &SessionHandle| it.target() == identity && (first == 0 || !it.is_older(first));
         // Collect all before cancelling any, so that a session that inherits a freed slot is not included.
         self.matching(is_affected).iter().for_each(|handle| handle.cancel_with_server(cause));
     }
@@ -330,8 +328,8 @@ impl SessionHandle {
 
     /// Records the session's backend, and its server if it has one.
     pub fn set_target(&self, back: &ProxyState, server: Option<&ServerState>) {
-        let at = server.map_or_else(|| back.identity(), ServerState::identity);
-        self.target.store(at, Ordering::Release);
+        let identity = server.map_or_else(|| back.identity(), ServerState::identity);
+        self.target.store(identity, Ordering::Release);
     }
 
     /// Records that the request is over, and clears its cancellation.
@@ -380,8 +378,8 @@ impl SessionHandle {
 
     /// Makes the session close once it is idle, because the process stops or the session is draining.
     pub fn close_when_idle(&self) {
-        let part = |state| (state != ENDED).then_some(CLOSING);
-        if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, part).is_ok() {
+        let to_closing = |state| (state != ENDED).then_some(CLOSING);
+        if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, to_closing).is_ok() {
             self.wake();
         }
     }
@@ -438,8 +436,8 @@ impl SessionHandle {
 
     /// Clears a cancellation that was due to the previous server, because the request is retried.
     pub(crate) fn clear_server_cancellation(&self) {
-        let spared = |cancellation| (cancellation & WITH_SERVER != 0).then_some(0);
-        let _ = self.cancellation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);
+        let clear = |cancellation| (cancellation & WITH_SERVER != 0).then_some(0);
+        let _ = self.cancellation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, clear);
     }
 }
 

@@ -75,9 +75,9 @@ impl QueueEntry<'_> {
             }
             None => Some(pool.dequeued(None)),
         };
-        let handle = dequeued.map_or(0, |now| now.wrapping_sub(self.dequeued));
-        let turn = handle.saturating_add(was_waiting.into()).max(1);
-        *self.queued = if self.server.is_some() { [turn, 0] } else { [0, turn] };
+        let served = dequeued.map_or(0, |now| now.wrapping_sub(self.dequeued));
+        let position = served.saturating_add(was_waiting.into()).max(1);
+        *self.queued = if self.server.is_some() { [position, 0] } else { [0, position] };
     }
 }
 
@@ -103,9 +103,6 @@ impl Slot {
 
     /// Acquires a slot of a server, at once or after queueing. From then on `handle` is cancelled together with that
     /// server's sessions.
-    ///
-    /// # Errors
-    /// See [`NoSlot`].
     pub(crate) async fn acquire(
         back: &Arc<ProxyState>,
         criteria: &SelectionCriteria,
@@ -225,7 +222,6 @@ impl Slot {
         &self.indexed_server
     }
 
-    /// The server.
     pub(crate) fn server(&self) -> &Arc<ServerState> {
         &self.indexed_server.1
     }

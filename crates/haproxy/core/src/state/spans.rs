@@ -13,9 +13,9 @@ use sample::termination::Termination;
 use sample::trace_context::TraceContext;
 use tokio::sync::Notify;
 
-/// The most spans that wait. Further ones are dropped.
+/// The maximum number of queued spans. Further ones are dropped.
 pub const QUEUE_CAPACITY: usize = 8192;
-/// The most spans in one request to the collector.
+/// The maximum number of spans in one request to the collector.
 pub const BATCH_SIZE: usize = 1024;
 
 /// A sampled request that has ended.
@@ -29,7 +29,6 @@ pub struct Span {
     pub spent: Spent,
     /// The client, as the PROXY protocol and rules have set it.
     pub client: Option<SocketAddr>,
-    /// The name of the frontend.
     pub frontend: Arc<str>,
     /// The name of the backend, if one was chosen.
     pub backend: Option<Arc<str>>,
@@ -40,7 +39,6 @@ pub struct Span {
     /// The logged status; 0: none.
     pub status: u16,
     pub termination: Termination,
-    /// The number of retries.
     pub retries: u32,
     /// The first of the attempts that were retried.
     pub failed_attempts: Vec<FailedAttempt>,
@@ -57,13 +55,11 @@ pub struct SpanRequest {
     pub state: Vec<u8>,
     /// When its first byte arrived.
     pub start: SystemTime,
-    /// The method.
     pub method: Vec<u8>,
     /// The path, without the query.
     pub path: Vec<u8>,
     /// The `Host` header or `:authority`.
     pub host: Vec<u8>,
-    /// The HTTP version.
     pub version: Version,
     /// Whether it came over TLS.
     pub is_tls: bool,
@@ -74,13 +70,13 @@ pub struct SpanRequest {
 /// An attempt that was retried.
 #[derive(Debug)]
 pub struct FailedAttempt {
-    /// When it was given up, from the start of the span.
+    /// When it failed, from the start of the span.
     pub after: Duration,
     /// The name of its server.
     pub server: Option<Arc<str>>,
 }
 
-/// The spans that wait for export, and the counters of all. An extension of the process.
+/// The spans that wait for export, and the span counters. An extension of the process.
 #[derive(Debug, Default)]
 pub struct SpanQueue {
     spans: Mutex<VecDeque<Box<Span>>>,

@@ -360,8 +360,8 @@ mod tests {
 
     fn generation() -> Arc<Generation> {
         let path = PathBuf::from("h.cfg");
-        let here = Memory::new().with(&path, CONFIG);
-        let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
+        let files = Memory::new().with(&path, CONFIG);
+        let config = haproxy_cfg::load(&[path], &Options::default(), &files).config.unwrap();
         Arc::new(Generation::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
     }
 
@@ -384,7 +384,7 @@ mod tests {
         let tails = &generation.process.tails;
         let txn = ended(&generation, "GET /api/x?id=5 HTTP/1.1", 504);
         tails.publish(|| txn.plain_inputs(), time_spent(&txn.record));
-        let fits = Choice {
+        let matching = Choice {
             frontend: Some("www".into()),
             backend: Some("api".into()),
             status: Some("5xx".into()),
@@ -394,14 +394,14 @@ mod tests {
             condition: Some("METH_POST || METH_GET !{ path /b }".into()),
             ..Choice::default()
         };
-        let mut reader = tails.subscribe(fits.clone(), &generation).unwrap();
+        let mut reader = tails.subscribe(matching.clone(), &generation).unwrap();
         for other in [
-            Choice { status: Some("200-499".into()), ..fits.clone() },
-            Choice { slower_than_ms: Some(5003), ..fits.clone() },
-            Choice { path: Some("/b".into()), ..fits.clone() },
-            Choice { client: Some("192.0.2.0/24".into()), ..fits.clone() },
-            Choice { server: Some("a".into()), ..fits.clone() },
-            Choice { condition: Some("METH_POST".into()), ..fits.clone() },
+            Choice { status: Some("200-499".into()), ..matching.clone() },
+            Choice { slower_than_ms: Some(5003), ..matching.clone() },
+            Choice { path: Some("/b".into()), ..matching.clone() },
+            Choice { client: Some("192.0.2.0/24".into()), ..matching.clone() },
+            Choice { server: Some("a".into()), ..matching.clone() },
+            Choice { condition: Some("METH_POST".into()), ..matching.clone() },
         ] {
             let filter = Filter::new(other.clone(), &generation).unwrap();
             assert!(!filter.matches(&txn.plain_inputs(), 5003), "{other:?}");
@@ -426,7 +426,7 @@ mod tests {
             let output = refused(Choice { status: Some(text.into()), ..Choice::default() });
             assert!(output.contains("5xx"), "{output}");
         }
-        for (text, why) in [
+        for (text, reason) in [
             ("{ path_begg /a }", "unknown fetch method"),
             ("{ req.body -m found }", "bodies are not kept"),
             ("{ src,table_inc_gpc0(t) gt 0 }", "has side effects"),
@@ -434,7 +434,7 @@ mod tests {
             ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
         ] {
             let output = refused(Choice { condition: Some(text.into()), ..Choice::default() });
-            assert!(output.contains(why), "{output}");
+            assert!(output.contains(reason), "{output}");
         }
         let output = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
         assert_eq!(output, "there is no backend apy");

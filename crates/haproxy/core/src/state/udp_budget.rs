@@ -16,14 +16,13 @@ use sample::termination::Cause;
 use super::sessions::SessionHandle;
 use super::{Generation, Process, ProxyState};
 
-/// The least budget that a shortage leaves.
+/// The minimum budget, even during a shortage.
 const MIN_BUDGET: u32 = 16;
-/// UDP sessions get one part in this many of the memory and the descriptors that TCP clients could still use.
+/// UDP sessions get 1/`SHARE` of the memory and the descriptors that TCP clients could still use.
 const SHARE: u32 = 4;
 /// How many sessions a frontend may have beyond its budget: those that their threads have yet to start or to close.
 const IN_TRANSIT: u32 = 128;
 
-/// The UDP sessions of the process.
 #[derive(Debug, Default)]
 pub struct UdpSessions {
     /// How many there are. They are not among [`Process::connections`].
@@ -32,7 +31,7 @@ pub struct UdpSessions {
     admitted: Mutex<HashMap<Arc<str>, Ranking>>,
 }
 
-/// Sessions by [`Entry::rank`]. A datagram does not move its session: that happens only when the session seems to be the
+/// Sessions by [`Entry::rank`]. The rank is not updated for each datagram, only when the session seems to be the
 /// idlest.
 type Ranking = BTreeMap<u64, Arc<Entry>>;
 
@@ -114,10 +113,10 @@ fn budget(generation: &Generation, front: &ProxyState) -> u32 {
     let Generation { process, config, features, .. } = generation;
     let limit = process.descriptor_reserve.limit();
     let limit = limit.min(config.global.fd_hard_limit.unwrap_or(u64::MAX));
-    let beside = |taken: u64| limit.saturating_sub(features.fixed_descriptors + taken);
+    let remaining = |taken: u64| limit.saturating_sub(features.fixed_descriptors + taken);
     let connections = process.connections.load(Relaxed);
-    let never_needed = beside(outages::descriptors(process.hard_maxconn.load(Relaxed)));
-    let unused = beside(outages::min_descriptors(connections));
+    let never_needed = remaining(outages::descriptors(process.hard_maxconn.load(Relaxed)));
+    let unused = remaining(outages::min_descriptors(connections));
     let memory = memory::free_connections(connections + process.udp.count.load(Relaxed));
     let room = never_needed.max(unused / u64::from(SHARE)).min((memory / SHARE).into());
     let share = room * u64::from(front.config.maxconn.unwrap_or(0)) / features.udp_sessions.max(1);

@@ -29,7 +29,7 @@ pub(crate) fn is_local(mut address: SocketAddr) -> bool {
     match address {
         // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
         SocketAddr::V4(_) => UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok(),
-        // In IPv6 a route can. But there the kernel reaches a local address from that same address.
+        // An IPv6 route may start at a foreign address, but the kernel reaches a local one from that same address.
         SocketAddr::V6(_) => {
             let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
             socket.is_ok_and(|it| is_reached_from_itself(&it, address))

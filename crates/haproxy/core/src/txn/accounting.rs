@@ -124,7 +124,7 @@ impl Transaction {
         let record = &mut self.record;
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);
-        let socket = self.handle.as_ref().and_then(|served| served.socket_counters());
+        let socket = self.handle.as_ref().and_then(|handle| handle.socket_counters());
         let all = [Some(&self.front.front), socket, back, server];
         let counted = std::mem::take(&mut self.counted_bytes);
         let uploaded = record.bytes_uploaded.saturating_sub(counted.0);

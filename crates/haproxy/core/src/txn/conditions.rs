@@ -11,7 +11,6 @@ use super::Transaction;
 pub struct Received<'a> {
     /// The stream's bytes, where rules inspect them.
     pub payload: Option<Bytes<'a>>,
-    /// The message body.
     pub body: Bytes<'a>,
 }
 
@@ -57,7 +56,6 @@ fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction
     applies
 }
 
-/// Renders a format.
 pub fn text(format: &Format, txn: &Transaction, received: Received<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     format.render(&received.inputs(txn), &mut out);

@@ -76,10 +76,10 @@ pub(crate) fn has_bad_websocket_accept(request: &Head, response: &Head) -> bool 
         && response.version() < Version::Http2
         && request.get(b"upgrade").is_some_and(websocket)
         && match (response.get(b"sec-websocket-accept"), request.get(b"sec-websocket-key")) {
-            (Some(answer), Some(key)) if request.version() >= Version::Http2 => {
-                answer != websocket::accept_value(key)
+            (Some(accept), Some(key)) if request.version() >= Version::Http2 => {
+                accept != websocket::accept_value(key)
             }
-            (answer, _) => answer.is_none(),
+            (accept, _) => accept.is_none(),
         }
 }
 
@@ -154,23 +154,23 @@ pub(crate) fn is_bodiless(status: u16) -> bool {
 /// Makes `Content-Length` and `Transfer-Encoding` match `framing` exactly. Rules may have removed or changed them, and
 /// the rest of the body would then be taken for the next message.
 pub(crate) fn set_framing(head: &mut Head, framing: Framing) {
-    let (mut right, mut wrong) = (0, 0);
+    let (mut matching, mut conflicting) = (0, 0);
     for (index, value) in head.all(b"content-length").enumerate() {
         match framing {
-            Framing::Length(length) if is_number(value, length) => right += 1,
+            Framing::Length(length) if is_number(value, length) => matching += 1,
             // A request may have `Content-Length: 0`; a 204 may not.
             Framing::None if head.status() == 0 && index == 0 && is_number(value, 0) => {}
-            _ => wrong += 1,
+            _ => conflicting += 1,
         }
     }
     for value in head.all(b"transfer-encoding") {
         match framing {
-            Framing::Chunked if value == b"chunked" => right += 1,
-            _ => wrong += 1,
+            Framing::Chunked if value == b"chunked" => matching += 1,
+            _ => conflicting += 1,
         }
     }
     let wanted = usize::from(matches!(framing, Framing::Length(_) | Framing::Chunked));
-    if (right, wrong) == (wanted, 0) {
+    if (matching, conflicting) == (wanted, 0) {
         return;
     }
     head.retain(|name, _| !matches!(name, b"content-length" | b"transfer-encoding"));
@@ -202,16 +202,16 @@ mod tests {
         );
         assert_eq!(sent(request(Version::Http11, "close"), true), None);
         assert_eq!(sent(request(Version::Http11, "keep-alive"), false).as_deref(), Some("close"));
-        let answer = |version, request_version, keep| {
+        let response_header = |version, request_version, keep| {
             let mut head = Head::response(200, b"OK", version);
             to_client(&mut head, keep, request_version, false);
             head.get(b"connection").map(|value| String::from_utf8_lossy(value).into_owned())
         };
         use Version::{Http10, Http11};
-        assert_eq!(answer(Http11, Http11, true), None);
-        assert_eq!(answer(Http11, Http10, true).as_deref(), Some("keep-alive"));
-        assert_eq!(answer(Http11, Http11, false).as_deref(), Some("close"));
-        assert_eq!(answer(Http10, Http11, false), None);
+        assert_eq!(response_header(Http11, Http11, true), None);
+        assert_eq!(response_header(Http11, Http10, true).as_deref(), Some("keep-alive"));
+        assert_eq!(response_header(Http11, Http11, false).as_deref(), Some("close"));
+        assert_eq!(response_header(Http10, Http11, false), None);
     }
 
     #[test]
@@ -239,8 +239,11 @@ mod tests {
         for framing in [Framing::None, Framing::UntilClose] {
             assert_eq!(framed(&[length, chunked, ("a", "b")], framing), "a:b");
         }
-        for odd in ["+3", "03", "3, 3", " 3"] {
-            assert_eq!(framed(&[("content-length", odd)], Framing::Length(3)), "content-length:3");
+        for invalid in ["+3", "03", "3, 3", " 3"] {
+            assert_eq!(
+                framed(&[("content-length", invalid)], Framing::Length(3)),
+                "content-length:3"
+            );
         }
         assert_eq!(framed(&[("content-length", "0"); 2], Framing::None), "");
     }

@@ -16,7 +16,7 @@ impl Transaction {
     }
 
     /// Whether the connection stays open although this message has both `Transfer-Encoding` and `Content-Length`.
-    pub(crate) fn forgives_two_lengths(&self, parsed: &http::h1::Parsed) -> bool {
+    pub(crate) fn tolerates_two_lengths(&self, parsed: &http::h1::Parsed) -> bool {
         parsed.closes_for_two_lengths && self.generation.config.global.keeps_alive_with_two_lengths
     }
 

@@ -53,7 +53,6 @@ pub(crate) fn raw(status: u16) -> Vec<u8> {
     .into_bytes()
 }
 
-/// The reason phrase of a redirect.
 pub(crate) fn redirect_reason(status: u16) -> &'static str {
     if status == 302 { "Found" } else { reason(status) }
 }

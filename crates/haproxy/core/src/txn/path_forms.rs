@@ -1,5 +1,5 @@
-//! Shows access rules every form of a request's path. The forms are an extension of the transaction, which a request
-//! with an ordinary path never gets.
+//! Evaluates access rules against every form of a request's path. The forms are an extension of the transaction, which
+//! a request with an ordinary path never gets.
 
 use haproxy_cfg::model::action::{Action, Rule, Set};
 use haproxy_cfg::model::proxy::{BackendChoice, Switch};
@@ -12,11 +12,11 @@ use super::conditions::Received;
 use super::verdict::controls_access;
 
 /// Whether a rule is evaluated for each form: it controls access, or sets a variable that such a rule may read.
-pub(crate) fn concern(rule: &Rule) -> bool {
+pub(crate) fn apply_to(rule: &Rule) -> bool {
     controls_access(rule) || matches!(rule.action, Action::SetVariable(..))
 }
 
-/// Makes the forms those of the current path.
+/// Recomputes the forms for the current path.
 pub(crate) fn update(txn: &mut Transaction) {
     let target = txn.request.target();
     if txn.extensions.get::<PathForms>().is_none() && http::url::is_normal(target) {
@@ -28,7 +28,7 @@ pub(crate) fn update(txn: &mut Transaction) {
 }
 
 /// Whether a rule applies. A rule that refuses applies if it matches any form, and a rule that allows only if it matches
-/// all. `set-var` goes by the path as sent, and also returns what [`assign`] needs after it has run.
+/// all. `set-var` uses the path as sent, and also returns what [`assign`] needs after it has run.
 #[inline]
 pub(crate) fn evaluate(
     rule: &Rule,
@@ -36,7 +36,7 @@ pub(crate) fn evaluate(
     received: Received<'_>,
 ) -> (Holds, Option<Assignment>) {
     match (txn.extensions.get::<PathForms>(), &rule.condition) {
-        (Some(forms), _) if concern(rule) => evaluate_all(forms, rule, &received.inputs(txn)),
+        (Some(forms), _) if apply_to(rule) => evaluate_all(forms, rule, &received.inputs(txn)),
         (_, Some(condition)) => (condition.holds(&received.inputs(txn)), None),
         (_, None) => (Holds::Yes, None),
     }

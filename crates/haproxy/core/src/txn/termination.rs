@@ -31,9 +31,7 @@ pub(crate) enum Halt {
     BadClient,
     /// The server sent invalid data.
     BadServer,
-    /// The client timed out.
     ClientTimeout,
-    /// The server timed out.
     ServerTimeout,
 }
 

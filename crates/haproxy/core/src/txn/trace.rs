@@ -69,7 +69,7 @@ impl Trace {
         steps.push(Step { span: location, holds, acls, changes: Vec::new(), decides });
     }
 
-    /// Records what the last line's action changed, and whether it decided the request's fate.
+    /// Records what the last line's action changed, and whether it was decisive.
     pub(crate) fn record_action(&self, txn: &Transaction, decides: bool) {
         let now = properties_of(txn);
         let before = self.snapshot.replace(now.clone());
@@ -168,14 +168,14 @@ fn changes(mut before: Vec<Property>, now: Vec<Property>) -> Vec<Change> {
     let mut new = Vec::new();
     for property in now {
         match before.iter().position(|old| *old == property) {
-            Some(location) => drop(before.remove(location)),
+            Some(index) => drop(before.remove(index)),
             None => new.push(property),
         }
     }
     let mut changes: Vec<Change> = Vec::new();
     for (what, after) in new {
         let old = before.iter().position(|(name, _)| *name == what);
-        let before = old.map(|location| before.remove(location).1);
+        let before = old.map(|index| before.remove(index).1);
         changes.push(Change { what, before, after: Some(after) });
     }
     let removed = before.into_iter();

@@ -16,19 +16,19 @@ use crate::state::tail::time_spent;
 
 const TRACEPARENT: &[u8] = b"traceparent";
 const TRACESTATE: &[u8] = b"tracestate";
-/// The most bytes of each text that a span keeps.
+/// The maximum number of bytes of each text that a span keeps.
 const MAX_METHOD_LENGTH: usize = 32;
 const MAX_PATH_LENGTH: usize = 1024;
 const MAX_HOST_LENGTH: usize = 261;
 /// A longer `tracestate` goes to the server, but not into the span.
 const MAX_STATE_LENGTH: usize = 512;
-/// The most failed attempts that a span lists.
+/// The maximum number of failed attempts that a span lists.
 const MAX_FAILED_ATTEMPTS: usize = 16;
 
 /// The span of a sampled request that is running. An extension of the transaction.
 struct OpenSpan {
     request: SpanRequest,
-    /// The proxy's own clock has only milliseconds, and a server's span would not fit into ours.
+    /// The proxy's own clock has only milliseconds, with which a server's span could appear to exceed ours.
     opened: Instant,
     /// How long the request had taken by then.
     head_start: Duration,

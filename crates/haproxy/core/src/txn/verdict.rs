@@ -14,7 +14,7 @@ use super::Transaction;
 use super::local_response::{self, Body};
 use crate::logger::level;
 
-/// The least time between two warnings about errors in rules: any client can cause them.
+/// The minimum time between two warnings about errors in rules: any client can cause them.
 const WARNING_INTERVAL: Millis = 60_000;
 
 /// Why the evaluation of a list stopped, and what the caller must do next.

@@ -57,11 +57,11 @@ impl Affinity {
     /// Evaluates the `use-server` rules, which still see the client's cookie.
     pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState, rule: Option<PersistRule>) -> Self {
         let config = &back.config;
-        let counts = |when: &When| applies(when, txn, Received::default());
+        let rule_applies = |when: &When| applies(when, txn, Received::default());
         let mut affinity = Self { rule, ..Self::default() };
         let named = config.use_server.iter().find_map(|(choice, when)| {
             let index = match choice {
-                _ if !counts(when) => return None,
+                _ if !rule_applies(when) => return None,
                 ServerChoice::Known(index) => Some(*index),
                 ServerChoice::Named(name) => {
                     let name = text(name, txn, Received::default());
@@ -158,8 +158,8 @@ fn rdp_cookie_server(txn: &Transaction, back: &ProxyState) -> Option<usize> {
         return None;
     };
     let address = rdp_cookie_address(&cookie.bytes())?;
-    let is_there = |server: &Arc<ServerState>| server.address() == Some(address);
-    back.servers.iter().position(is_there)
+    let has_address = |server: &Arc<ServerState>| server.address() == Some(address);
+    back.servers.iter().position(has_address)
 }
 
 /// Parses the address in an RDP cookie: in `3640205228.15629.0000`, the bytes of address and port are read as
@@ -180,8 +180,8 @@ mod tests {
     fn an_rdp_cookie_encodes_an_address() {
         let address = |cookie: &str| rdp_cookie_address(cookie.as_bytes());
         assert_eq!(address("3640205228.15629.0000"), Some("172.31.249.216:3389".parse().unwrap()));
-        for odd in ["", "1.2", "x.1.0000", "1.99999.0000"] {
-            assert_eq!(address(odd), None, "{odd}");
+        for invalid in ["", "1.2", "x.1.0000", "1.99999.0000"] {
+            assert_eq!(address(invalid), None, "{invalid}");
         }
     }
 }

@@ -140,9 +140,6 @@ pub(crate) fn linger_stream(
 }
 
 /// Connects to a server or, without one, to the `dispatch` address.
-///
-/// # Errors
-/// See [`ConnectError`].
 pub(crate) async fn connect(
     spec: ConnectSpec,
     generation: &Generation,
@@ -174,17 +171,17 @@ pub(crate) async fn wait_for_settings(
     let waited =
         timer.within(deadline, poll_fn(|context| stream.poll_peer_settings(context))).await;
     // A cancelled request does not show that the connection is faulty.
-    let may_give_up = !connection.reused && timer.cancellation().is_none();
+    let may_retire = !connection.reused && timer.cancellation().is_none();
     match stream.greeting() {
         Greeting::Ready => return Ok(()),
-        _ if may_give_up => stream.retire_connection(),
+        _ if may_retire => stream.retire_connection(),
         // A request that has joined and has no retry left is repeated on a new connection if this one accepts nothing.
         Greeting::WithoutRoom if is_last => return Ok(()),
-        // Only the request that opened the connection gives it up: it may wait longer.
+        // Only the request that opened the connection retires it, because that request may wait longer.
         _ => {}
     }
-    let why = if waited.is_ok() { ConnectError::Refused } else { ConnectError::Timeout };
-    Err(Failure { why, is_shared: connection.reused })
+    let reason = if waited.is_ok() { ConnectError::Refused } else { ConnectError::Timeout };
+    Err(Failure { reason, is_shared: connection.reused })
 }
 
 async fn establish(
@@ -216,7 +213,7 @@ async fn establish(
                     if let Some(options) = socket.options() {
                         sys::closing::by_reset(&*options);
                     }
-                    let made =
+                    let result =
                         Transport::connect_tls(tls, spec.name.as_deref(), socket, &mut attempt)
                             .await;
                     if attempt.is_retry_due() {
@@ -225,14 +222,14 @@ async fn establish(
                     if let Some(server) = server
                         && may_have_refused_handshake(
                             server,
-                            made.as_ref().ok().map(|(_, session)| &**session),
+                            result.as_ref().ok().map(|(_, session)| &**session),
                         )
                     {
                         health::suspect_tls_sessions(generation, server);
                     }
                     let of_server = server.map(|server| &server.counters);
                     for counters in [Some(&back.back), of_server].into_iter().flatten() {
-                        match &made {
+                        match &result {
                             Ok((_, session)) => {
                                 count(&counters.tls[0]);
                                 counters.tls[1]
@@ -241,7 +238,7 @@ async fn establish(
                             Err(_) => count(&counters.tls[2]),
                         }
                     }
-                    let (stream, session) = made?;
+                    let (stream, session) = result?;
                     if let Some(options) = stream.options() {
                         sys::closing::in_order(&*options);
                     }
@@ -253,7 +250,7 @@ async fn establish(
     };
     let (stream, source, session) = match timer.within(deadline, connecting).await {
         Err(_) => return Err(ConnectError::Timeout),
-        Ok(Ok(made)) => made,
+        Ok(Ok(result)) => result,
         Ok(Err(error)) => {
             if let Some(server) = server {
                 server.counters.failures.connect_failed(&error);
@@ -324,8 +321,8 @@ async fn establish(
 }
 
 /// Whether the server may have refused a full handshake, which its health check skips by resuming. Without a `session`
-/// it has, with or without an alert. In TLS 1.3 it verifies our certificate after our side of the handshake is
-/// complete.
+/// the handshake has failed, with or without an alert. In TLS 1.3 it verifies our certificate after our side of the
+/// handshake is complete.
 fn may_have_refused_handshake(server: &ServerState, session: Option<&Tls>) -> bool {
     let has_certificate = server.config.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
     session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
@@ -367,8 +364,8 @@ async fn open(
             return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
         }
     };
-    if let Some(made) = simulation::connect(to) {
-        return Ok((made?, None));
+    if let Some(result) = simulation::connect(to) {
+        return Ok((result?, None));
     }
     if back.config.mode == Mode::Udp {
         let open = || udp_socket(spec, to);
@@ -394,7 +391,7 @@ async fn open(
                 }
                 return Err(error);
             }
-            made => break made?,
+            result => break result?,
         }
     };
     let local =

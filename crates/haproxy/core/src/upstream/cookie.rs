@@ -69,7 +69,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Whether the cookie is more than read: responses may be changed, and the log shows its state.
+/// Whether the proxy does more than read the cookie: responses may be changed, and the log shows its state.
 pub(crate) fn is_managed(cookie: &Cookie) -> bool {
     cookie.mode != CookieMode::Passive || cookie.indirect
 }
@@ -211,14 +211,14 @@ pub(crate) fn write(
         SET_COOKIE_HEADERS.contains(&header)
             && http::cookie::set_cookie(line).is_some_and(|set| set.name == name)
     };
-    let stays = affinity.server.is_some();
+    let is_persistent = affinity.server.is_some();
     let mut state = ResponseCookie::Absent;
     if response.fields().any(ours) {
         state = ResponseCookie::Provided;
         match (cookie.mode, id) {
             _ if cookie.preserve => return state,
             // The server's own cookie of this name would conflict with ours.
-            (mode, _) if mode == CookieMode::Insert || stays && cookie.indirect => {
+            (mode, _) if mode == CookieMode::Insert || is_persistent && cookie.indirect => {
                 response.retain(|header, line| !ours((header, line)));
                 state = ResponseCookie::Deleted;
             }
@@ -242,7 +242,7 @@ pub(crate) fn write(
         }
     }
     if cookie.mode != CookieMode::Insert
-        || (stays && !dates.refresh)
+        || (is_persistent && !dates.refresh)
         || (cookie.post_only && request.original_method() != b"POST")
     {
         return state;
@@ -278,7 +278,7 @@ pub(crate) fn write(
     if cacheable {
         response.add(b"cache-control", b"private");
     }
-    if stays && id.is_some() { ResponseCookie::Updated } else { ResponseCookie::Inserted }
+    if is_persistent && id.is_some() { ResponseCookie::Updated } else { ResponseCookie::Inserted }
 }
 
 /// Whether a shared cache may store this response, and so give our cookie to other clients.

@@ -35,7 +35,6 @@ thread_local! {
     /// This thread's connections that accept more requests. They are indexed because each client with a long stream has
     /// one: too many to scan for each request.
     static UPSTREAMS: RefCell<BTreeMap<Key, Rc<Upstream>>> = const { RefCell::new(BTreeMap::new()) };
-    /// The number of the next connection.
     static NEXT_NUMBER: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -94,7 +93,7 @@ pub struct ReuseState {
     pub released: Cell<bool>,
     /// How many requests the connection has carried.
     pub uses: Cell<u32>,
-    /// The most requests that it may carry, from `max-reuse`.
+    /// The maximum number of requests that it may carry, from `max-reuse`.
     pub max_uses: u32,
 }
 
@@ -132,7 +131,7 @@ pub(crate) fn release_client(client: ClientId) {
     });
 }
 
-/// The first result of `next_check` for this client's private connections that accept another request, newest first.
+/// The first result of `select` for this client's private connections that accept another request, newest first.
 /// `is_login` selects the authenticated connections; otherwise those of `http-reuse never`.
 pub(crate) fn find_private<T>(
     client: ClientId,
@@ -208,10 +207,10 @@ impl Upstream {
             if others.clone().count() < self.reuse_state.max_private {
                 return true;
             }
-            let least = others.min_by_key(|it| (is_private(it), it.number));
-            let Some(least) = least.filter(|_| is_private(self)) else { return false };
-            least.reuse_state.released.set(true);
-            lock(&least.shared).wake_driver();
+            let victim = others.min_by_key(|it| (is_private(it), it.number));
+            let Some(victim) = victim.filter(|_| is_private(self)) else { return false };
+            victim.reuse_state.released.set(true);
+            lock(&victim.shared).wake_driver();
             true
         })
     }

@@ -34,7 +34,6 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The retry state of a request.
 #[derive(Debug)]
 pub(crate) struct Attempts {
-    /// The retries that are left.
     pub left: u32,
     /// When the wait for a server began.
     pub started: Millis,
@@ -47,14 +46,13 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// The state for a new request.
     pub(crate) fn new(txn: &Transaction, back: &ProxyState) -> Self {
         let left = txn.overrides.retries.unwrap_or(back.config.retries);
         Self { left, started: clock::now(), last: None, is_counted: false, keys: Vec::new() }
     }
 }
 
-/// The parts of a session that get its request a server.
+/// The parts of a session that server selection needs.
 pub(crate) struct Dispatch<'a> {
     pub(crate) txn: &'a mut Transaction,
     pub(crate) client: &'a mut Side,
@@ -133,7 +131,7 @@ impl Dispatch<'_> {
                 }
                 Err(failure) => {
                     self.record_failure(failure, slot.as_ref(), is_last)?;
-                    self.prepare_retry(failure.why, &mut slot).await?;
+                    self.prepare_retry(failure.reason, &mut slot).await?;
                 }
             }
         }
@@ -142,7 +140,7 @@ impl Dispatch<'_> {
     /// `dispatch` is for clients without persistence, or that are redispatched after a failure.
     fn fall_back_to_dispatch(&mut self, criteria: &mut SelectionCriteria) {
         if let Some(((_, failed), _)) = self.attempts.last.take_if(|(_, redispatch)| *redispatch) {
-            count_try(self.back, Some(&failed), |counters| &counters.redispatches);
+            count_attempt(self.back, Some(&failed), |counters| &counters.redispatches);
             self.txn.record.redispatched = true;
             (criteria.server, self.txn.server, self.txn.record.server) = (None, None, None);
             self.update_affinity(None);
@@ -173,15 +171,15 @@ impl Dispatch<'_> {
         let taking = Slot::acquire(back, criteria, handle, self.timer, deadline, queued);
         let slot = match unless_gone(client, taking).await {
             Some(Ok(slot)) => slot,
-            Some(Err(why)) => return Err(self.no_slot(why)),
+            Some(Err(reason)) => return Err(self.no_slot(reason)),
             None => {
                 self.txn.record.queue = self.waited();
                 self.txn.record_halt(Halt::ClientAbort, Phase::Queue);
                 return Err(Abort::Close);
             }
         };
-        if let Some(left) = failed.or_else(|| self.missed_affinity_server(&slot)) {
-            self.record_redispatch(&left, slot.server());
+        if let Some(previous) = failed.or_else(|| self.missed_affinity_server(&slot)) {
+            self.record_redispatch(&previous, slot.server());
         }
         self.update_affinity(Some(&slot));
         Ok(slot)
@@ -205,8 +203,8 @@ impl Dispatch<'_> {
     }
 
     /// Ends a request for which no server has a slot.
-    fn no_slot(&mut self, why: NoSlot) -> Abort {
-        let (cause, phase, server) = match why {
+    fn no_slot(&mut self, reason: NoSlot) -> Abort {
+        let (cause, phase, server) = match reason {
             NoSlot::NoServer => (Cause::ServerAbort, Phase::Connect, None),
             NoSlot::Full(server) => (Cause::ServerAbort, Phase::Queue, server),
             NoSlot::Timeout(server) => {
@@ -216,10 +214,10 @@ impl Dispatch<'_> {
         };
         self.txn.record.server = server.as_ref().map(|it| Arc::clone(&it.config.name));
         self.txn.server = server;
-        if let Err(end) = self.txn.check_cancelled(Phase::Queue) {
-            return end;
+        if let Err(abort) = self.txn.check_cancelled(Phase::Queue) {
+            return abort;
         }
-        count_try(self.back, self.txn.server.as_deref(), |counters| &counters.connect_errors);
+        count_attempt(self.back, self.txn.server.as_deref(), |counters| &counters.connect_errors);
         self.txn.set_termination(cause, phase);
         self.txn.error(503)
     }
@@ -228,9 +226,11 @@ impl Dispatch<'_> {
     fn record_server(&mut self, slot: Option<&Slot>, criteria: &SelectionCriteria) {
         if let Some(server) = slot.map(Slot::server) {
             self.txn.record.server = Some(Arc::clone(&server.config.name));
-            let is_it = |it: &Arc<ServerState>| it.is(server);
+            let is_selected = |it: &Arc<ServerState>| it.is(server);
             let wanted = criteria.server.and_then(|index| self.back.servers.get(index));
-            if !self.txn.server.as_ref().is_some_and(is_it) && !wanted.is_some_and(is_it) {
+            if !self.txn.server.as_ref().is_some_and(is_selected)
+                && !wanted.is_some_and(is_selected)
+            {
                 count(&server.counters.selections);
                 count(&self.back.back.selections);
             }
@@ -324,7 +324,7 @@ impl Dispatch<'_> {
     /// No other attempt follows.
     fn record_failure(
         &mut self,
-        Failure { why, is_shared }: Failure,
+        Failure { reason, is_shared }: Failure,
         slot: Option<&Slot>,
         is_last: bool,
     ) -> Result<(), Abort> {
@@ -332,17 +332,17 @@ impl Dispatch<'_> {
             slot.report(Duration::ZERO, true);
         }
         // The SNI name mostly comes from the client, and another attempt would send the same.
-        if !is_last && !matches!(why, ConnectError::Handshake(tls::SNI_MISMATCH, _)) {
+        if !is_last && !matches!(reason, ConnectError::Handshake(tls::SNI_MISMATCH, _)) {
             return Ok(());
         }
-        count_try(self.back, slot.map(|slot| &**slot.server()), |counters| {
+        count_attempt(self.back, slot.map(|slot| &**slot.server()), |counters| {
             &counters.connect_errors
         });
-        if let ConnectError::Handshake(error, tls_error) = why {
+        if let ConnectError::Handshake(error, tls_error) = reason {
             self.txn.outgoing =
                 Some(Arc::new(Connection { error, tls_error, ..Connection::default() }));
         }
-        let cause = match why {
+        let cause = match reason {
             ConnectError::Refused | ConnectError::Handshake(..) => Cause::ServerAbort,
             ConnectError::Timeout => Cause::ServerTimeout,
             ConnectError::Exhausted => Cause::ResourceExhausted,
@@ -354,7 +354,7 @@ impl Dispatch<'_> {
     /// Gives up the slot if the next attempt may go to another server, and pauses if it will not.
     async fn prepare_retry(
         &mut self,
-        why: ConnectError,
+        reason: ConnectError,
         slot: &mut Option<Slot>,
     ) -> Result<(), Abort> {
         let redispatch = self.start_retry(slot.as_ref());
@@ -366,7 +366,7 @@ impl Dispatch<'_> {
         }
         // If no other server is left, the next one is the same. It may just be restarting.
         let is_same = !redispatch || lock(&self.back.pool).usable().0 <= 1;
-        if !is_same || matches!(why, ConnectError::Timeout) {
+        if !is_same || matches!(reason, ConnectError::Timeout) {
             return Ok(());
         }
         let pause =
@@ -393,7 +393,9 @@ impl Dispatch<'_> {
         (self.txn.record.connect, self.txn.record.response) = (-1, -1);
         self.txn.outgoing = None;
         if self.start_retry(slot) {
-            count_try(self.back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
+            count_attempt(self.back, slot.map(|slot| &**slot.server()), |counters| {
+                &counters.retries
+            });
             self.attempts.is_counted = true;
         }
     }
@@ -406,7 +408,9 @@ impl Dispatch<'_> {
         self.txn.trace_retry();
         let redispatch = slot.is_some_and(|slot| self.may_redispatch(slot));
         if !redispatch {
-            count_try(self.back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
+            count_attempt(self.back, slot.map(|slot| &**slot.server()), |counters| {
+                &counters.retries
+            });
         } else if let Some(handle) = &self.txn.handle {
             // The session must not be shut down with those of the server that it has left.
             handle.set_target(self.back, None);
@@ -431,9 +435,8 @@ impl Dispatch<'_> {
         }
         let pool = lock(&self.back.pool);
         // A request that is not bound to the server by persistence or a hash need not wait for it.
-        let any_would_do =
-            affinity.server.is_none() && pool.settings().algorithm != Algorithm::Hash;
-        any_would_do && pool.usable().0 > 1 || !is_usable(&pool, failed.indexed_server())
+        let accepts_any = affinity.server.is_none() && pool.settings().algorithm != Algorithm::Hash;
+        accepts_any && pool.usable().0 > 1 || !is_usable(&pool, failed.indexed_server())
     }
 
     /// The client's persistent server, if the slot belongs to another: its queue was too long, or it went down
@@ -449,11 +452,11 @@ impl Dispatch<'_> {
         record.queue = -1;
         if server.is(failed) {
             if !self.attempts.is_counted {
-                count_try(self.back, Some(failed), |counters| &counters.retries);
+                count_attempt(self.back, Some(failed), |counters| &counters.retries);
             }
             return;
         }
-        count_try(self.back, Some(failed), |counters| &counters.redispatches);
+        count_attempt(self.back, Some(failed), |counters| &counters.redispatches);
         record.redispatched = true;
         if record.cookie_states.request == RequestCookie::Valid {
             record.cookie_states.request = RequestCookie::Down;
@@ -532,7 +535,7 @@ fn may_stay(back: &ProxyState, pool: &Servers, index: usize, logs_in: bool) -> b
 }
 
 /// Counts something for the backend, and for the server if there is one.
-fn count_try(
+fn count_attempt(
     back: &ProxyState,
     server: Option<&ServerState>,
     counter: impl Fn(&Counters) -> &AtomicU64,

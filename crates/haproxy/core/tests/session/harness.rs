@@ -1,4 +1,4 @@
-//! The proxy under test, and the ends of its connections. `proxy/tests/checks` includes this file too.
+//! The proxy under test, and the ends of its connections. `admin/tests/checks` includes this file too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -40,7 +40,7 @@ const START: &str = "
     listen fe
         bind :80";
 
-/// No test is longer, so [`now`] needs no state: each test starts on a full minute.
+/// No test runs longer than this, so [`now`] needs no state: each test starts on a full minute.
 const LONGEST_TEST: Millis = 60_000;
 
 pub(crate) fn get(path: &str) -> String {
@@ -81,7 +81,7 @@ pub(crate) fn run(config: Config, test: impl AsyncFnOnce(Proxy) + 'static) {
         generation.configure_process();
         let proxy = Proxy { generation, s1: listen("192.0.2.1:80"), lines_read: 0 };
         let limit = Duration::from_millis(LONGEST_TEST - 1);
-        timer::timeout(limit, test(proxy)).await.expect("a step waits for ever");
+        timer::timeout(limit, test(proxy)).await.expect("the test timed out");
     });
 }
 
@@ -121,8 +121,8 @@ impl Proxy {
         let handle = process.clients.register(self.generation.id, front, None, source, 0);
         process.connections.fetch_add(1, Relaxed);
         let one = || Arc::new(AtomicU32::new(1));
-        let admitted = ConnectionGuard::new(Arc::clone(process), one(), one(), Arc::clone(&handle));
-        let arrival = Accepted {
+        let guard = ConnectionGuard::new(Arc::clone(process), one(), one(), Arc::clone(&handle));
+        let accepted = Accepted {
             socket: AcceptedSocket::Ready(Transport::Plain(ours)),
             connection: Connection {
                 source,
@@ -140,11 +140,11 @@ impl Proxy {
             arriving: None,
             expected: [None, None],
         };
-        session::spawn(Box::new((arrival, admitted)));
+        session::spawn(Box::new((accepted, guard)));
         Peer(BufReader::new(client))
     }
 
-    /// A new client sends this.
+    /// Connects a new client that sends `text`.
     pub(crate) async fn request(&self, time: Millis, text: &str) -> Peer {
         until(time).await;
         let mut client = self.connect();
@@ -152,13 +152,13 @@ impl Proxy {
         client
     }
 
-    /// A new client sends this, and `s1` receives it on a new connection. Returns the client and the server.
+    /// Like [`Self::request`], and `s1` receives `text` on a new connection. Returns the client and the server.
     pub(crate) async fn forward(&mut self, time: Millis, text: &str) -> (Peer, Peer) {
         let client = self.request(time, text).await;
         (client, self.s1.receive(time, text).await)
     }
 
-    /// By this time the proxy has logged exactly these lines since the last call.
+    /// Asserts that by `time` the proxy has logged exactly these lines since the last call.
     pub(crate) async fn logged(&mut self, time: Millis, lines: &[&str]) {
         assert_eq!(self.log(time).await, lines);
     }
@@ -195,14 +195,14 @@ impl Listener {
         server
     }
 
-    /// By this time no further connection has come.
+    /// Asserts that no further connection has arrived by `time`.
     pub(crate) async fn expect_none(&mut self, time: Millis) {
         until(time).await;
         assert!(self.0.is_empty(), "a connection before {time}");
     }
 }
 
-/// The end of a connection that the test has: a client or a server.
+/// The test's end of a connection: a client or a server.
 pub(crate) struct Peer(BufReader<Socket>);
 
 impl Peer {
@@ -221,7 +221,7 @@ impl Peer {
         self.0.write_all(b"a").await.is_err()
     }
 
-    /// Receives this many bytes, whenever they come.
+    /// Receives this many bytes, whenever they arrive.
     pub(crate) async fn take(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         let read = self.0.read_exact(&mut bytes).await;

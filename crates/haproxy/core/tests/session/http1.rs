@@ -21,7 +21,7 @@ fn keep_alive_reuses_both_connections_until_the_timeout() {
 }
 
 #[test]
-fn a_header_that_a_rule_controls_does_not_come_as_a_trailer() {
+fn a_header_that_a_rule_controls_is_removed_from_the_trailers() {
     simulate("http-request del-header X-User\n server s1 192.0.2.1:80", async |mut proxy| {
         let start =
             "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n";

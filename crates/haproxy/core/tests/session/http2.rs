@@ -61,7 +61,7 @@ impl Peer {
 }
 
 #[test]
-fn a_banned_client_gets_no_new_stream_after_the_grace() {
+fn a_banned_client_gets_no_new_stream_after_the_grace_period() {
     simulate("server s1 192.0.2.1:80", async |mut proxy| {
         let mut client = connect(&proxy, &[]).await;
         client.send(0, get(1, "/")).await;
@@ -79,7 +79,7 @@ fn a_banned_client_gets_no_new_stream_after_the_grace() {
         client.frame(0, HEADERS, 3).await;
         client.frame(0, DATA, 3).await;
 
-        // A quiet client gets nothing more.
+        // After the grace period, new streams are refused.
         client.send(1001, get(5, "/")).await;
         assert_eq!(client.frame(1001, GOAWAY, 0).await, [0, 0, 0, 3, 0, 0, 0, 0]);
         let refused_stream = [0, 0, 0, 7];

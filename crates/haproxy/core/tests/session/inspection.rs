@@ -45,7 +45,7 @@ fn inspect(clients: u64, is_accepted: bool, rules: &[&str]) {
     });
 }
 
-// The variables stand for what changes while a client waits, such as `nbsrv` or an entry of a table.
+// The variables represent state that changes while a client waits, such as `nbsrv` or an entry of a table.
 #[test]
 fn the_rules_start_over_when_inspect_delay_ends() {
     let set = "set-var(sess.a) int(1)";
@@ -53,7 +53,7 @@ fn the_rules_start_over_when_inspect_delay_ends() {
     inspect(1, false, &["reject if { var(sess.a) -m found }", set, "accept if WAIT_END"]);
     let uncopied = "reject if WAIT_END !{ var(sess.copy) -m found }";
     inspect(1, true, &["set-var(sess.copy) var(sess.a)", set, uncopied]);
-    // No rule sees what a later one has made of its variable.
+    // After the restart, no rule sees a value that a later rule set in the previous pass.
     let rules = [
         set,
         "reject unless { var(sess.a) -m found }",

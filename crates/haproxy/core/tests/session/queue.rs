@@ -42,7 +42,7 @@ fn timeout_queue_starts_when_a_retried_request_enters_the_queue() {
 }
 
 #[test]
-fn a_tcp_client_that_leaves_keeps_its_place_only_if_it_has_sent_data() {
+fn a_tcp_client_that_leaves_stays_queued_only_if_it_has_sent_data() {
     let lines = "mode tcp\n log-format '%s %ts %Tw'\n server s1 192.0.2.1:80 maxconn 1";
     simulate(lines, async |mut proxy| {
         let (mut first, server) = proxy.forward(0, "first").await;

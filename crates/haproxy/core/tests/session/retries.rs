@@ -52,7 +52,7 @@ fn an_unreachable_server_is_not_logged_with_the_times_of_the_previous_one() {
 }
 
 #[test]
-fn a_request_with_a_body_is_left_to_the_client_if_its_reused_connection_closes() {
+fn a_request_with_a_body_is_not_resent_if_its_reused_connection_closes() {
     simulate("server s1 192.0.2.1:80", async |mut proxy| {
         let (mut client, mut server) = proxy.forward(0, GET).await;
         server.send(0, OK).await;

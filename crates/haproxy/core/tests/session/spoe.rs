@@ -1,4 +1,4 @@
-//! SPOE: the timeouts of a query, and what becomes of the connection to the agent. `s1` is the agent.
+//! SPOE: the timeouts of a query, and what happens to the connection to the agent. `s1` is the agent.
 
 use proxy_io::clock::Millis;
 

@@ -285,7 +285,7 @@ impl Checksum {
                 *length = length.wrapping_add(data.len() as u32);
             }
             Self::Zlib(sum, sums) => {
-                // So many bytes cannot overflow either sum.
+                // This is the longest run of bytes that cannot overflow either sum.
                 for part in data.chunks(5552) {
                     for byte in part {
                         *sum += u32::from(*byte);
@@ -317,20 +317,20 @@ mod tests {
 
     use super::*;
 
-    fn unpack(algorithm: Algorithm, packed: &[u8]) -> Vec<u8> {
+    fn decompress(algorithm: Algorithm, compressed: &[u8]) -> Vec<u8> {
         let mut plain = Vec::new();
         match algorithm {
             Algorithm::Brotli => {
-                brotli::Decompressor::new(packed, 4096).read_to_end(&mut plain).unwrap();
+                brotli::Decompressor::new(compressed, 4096).read_to_end(&mut plain).unwrap();
             }
             Algorithm::Zstd => {
                 // Exactly one frame, with nothing after it.
-                assert_eq!(zstd_safe::find_frame_compressed_size(packed), Ok(packed.len()));
+                assert_eq!(zstd_safe::find_frame_compressed_size(compressed), Ok(compressed.len()));
                 plain.reserve(2 << 20);
-                zstd_safe::decompress(&mut plain, packed).unwrap();
+                zstd_safe::decompress(&mut plain, compressed).unwrap();
             }
             _ => {
-                flate2::read::DeflateDecoder::new(packed).read_to_end(&mut plain).unwrap();
+                flate2::read::DeflateDecoder::new(compressed).read_to_end(&mut plain).unwrap();
             }
         }
         plain
@@ -348,7 +348,7 @@ mod tests {
         for algorithm in [Algorithm::RawDeflate, Algorithm::Brotli, Algorithm::Zstd] {
             for level in [1, 2, 4, 5, 6, 9] {
                 let mut engines = Engines::default();
-                let mut packed = [(); 2].map(|()| header(algorithm).to_vec());
+                let mut compressed = [(); 2].map(|()| header(algorithm).to_vec());
                 let mut frames = [None, None];
                 let ids = [engines.next_id(), engines.next_id()];
                 let mut left = texts.each_ref().map(|text| text.chunks(text.len().div_ceil(5)));
@@ -366,10 +366,10 @@ mod tests {
                         }
                         None => feed(b"", Flush::End).unwrap(),
                     }
-                    packed[which].extend_from_slice(&engines.out);
+                    compressed[which].extend_from_slice(&engines.out);
                 }
-                for (text, packed) in texts.iter().zip(packed) {
-                    assert!(unpack(algorithm, &packed) == *text, "{algorithm:?} {level}");
+                for (text, compressed) in texts.iter().zip(compressed) {
+                    assert!(decompress(algorithm, &compressed) == *text, "{algorithm:?} {level}");
                 }
             }
         }
@@ -390,9 +390,9 @@ mod tests {
 
             engines.switch_to(2, level);
             engines.compress(Algorithm::Brotli, &mut None, b"hello", Flush::Now).unwrap();
-            let packed = [BROTLI_HEADER, &engines.out].concat();
+            let compressed = [BROTLI_HEADER, &engines.out].concat();
             let mut plain = [0; 5];
-            brotli::Decompressor::new(&packed[..], 4096).read_exact(&mut plain).unwrap();
+            brotli::Decompressor::new(&compressed[..], 4096).read_exact(&mut plain).unwrap();
             assert_eq!(&plain, b"hello");
         }
     }
@@ -404,7 +404,7 @@ mod tests {
         for round in 0..60 {
             for algorithm in [Algorithm::RawDeflate, Algorithm::Brotli, Algorithm::Zstd] {
                 let (mut engines, mut frame) = (Engines::default(), None);
-                let (mut packed, mut text) = (header(algorithm).to_vec(), Vec::new());
+                let (mut compressed, mut text) = (header(algorithm).to_vec(), Vec::new());
                 for _ in 0..random.usize(0..6) {
                     let variety = random.u8(1..=255);
                     let max_size = 1 << random.u32(1..=18);
@@ -412,13 +412,13 @@ mod tests {
                     let piece: Vec<u8> = (0..size).map(|_| random.u8(0..variety)).collect();
                     engines.switch_to(random.u64(1..3), round % 9 + 1);
                     engines.compress(algorithm, &mut frame, &piece, Flush::Now).unwrap();
-                    packed.extend_from_slice(&engines.out);
+                    compressed.extend_from_slice(&engines.out);
                     text.extend(piece);
                 }
                 engines.switch_to(1, 1);
                 engines.compress(algorithm, &mut frame, b"", Flush::End).unwrap();
-                packed.extend_from_slice(&engines.out);
-                assert!(unpack(algorithm, &packed) == text, "{algorithm:?} {round}");
+                compressed.extend_from_slice(&engines.out);
+                assert!(decompress(algorithm, &compressed) == text, "{algorithm:?} {round}");
             }
         }
     }
@@ -429,7 +429,7 @@ mod tests {
             let mut engines = Engines::default();
             engines.switch_to(1, 1);
             engines.compress(algorithm, &mut None, b"", Flush::End).unwrap();
-            assert_eq!(unpack(algorithm, &[header(algorithm), &engines.out].concat()), b"");
+            assert_eq!(decompress(algorithm, &[header(algorithm), &engines.out].concat()), b"");
         }
     }
 

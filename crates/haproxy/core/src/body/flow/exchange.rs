@@ -18,9 +18,7 @@ const WATCH_DELAY: Millis = 50;
 /// The inactivity timeouts of an exchange.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InactivityTimeouts {
-    /// The client's timeout.
     pub client: Millis,
-    /// The server's timeout.
     pub server: Millis,
     /// The client's timeout after the server has closed its direction.
     pub client_fin: Millis,
@@ -99,13 +97,10 @@ impl Remainder {
 /// Two connections, and the flow of the request between them.
 #[derive(Debug)]
 pub(crate) struct Exchange<'a> {
-    /// The client.
     pub client: &'a mut Side,
-    /// The server.
     pub server: &'a mut Side,
     /// From the client to the server.
     pub up: &'a mut Flow,
-    /// The inactivity timeouts.
     pub limits: InactivityTimeouts,
 }
 
@@ -229,14 +224,14 @@ impl Exchange<'_> {
             if !self.up.is_complete() && down.body.may_close() {
                 down.copies.clear();
             }
-            let back =
+            let downstream =
                 down.poll(context, self.server, self.client).map_err(|fault| match fault {
                     Fault::Source => Halt::ServerAbort,
                     Fault::InvalidBody => Halt::BadServer,
                     Fault::Sink => Halt::ClientAbort,
                 })?;
             // A server that has responded may not want the rest of the request.
-            if back.is_ready()
+            if downstream.is_ready()
                 && up.is_pending()
                 && (down.ends_request || self.server.is_broken(context))
             {
@@ -244,7 +239,7 @@ impl Exchange<'_> {
                 return Poll::Ready(Ok(()));
             }
             // A server that closes a WebSocket receives nothing more: do not wait for the client.
-            if back.is_ready() && self.up.is_upgrade && self.up.is_reading() {
+            if downstream.is_ready() && self.up.is_upgrade && self.up.is_reading() {
                 (self.up.state, self.up.abandoned) = (State::Ended, true);
                 context.waker().wake_by_ref();
                 return Poll::Pending;
@@ -254,7 +249,7 @@ impl Exchange<'_> {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if up.is_ready() && back.is_ready() {
+            if up.is_ready() && downstream.is_ready() {
                 return Poll::Ready(if broken { Err(Halt::ServerAbort) } else { Ok(()) });
             }
             if down.read_ahead_limit > 0
@@ -273,7 +268,7 @@ impl Exchange<'_> {
                 return Poll::Ready(Err(Halt::ClientAbort));
             }
             // Find out which side is awaited, and whether one direction is closed already.
-            let half_closed = self.up.tunnel && (up.is_ready() || back.is_ready());
+            let half_closed = self.up.tunnel && (up.is_ready() || downstream.is_ready());
             let waits = |reads: &Flow, writes: &Flow| reads.is_reading() || writes.is_writing();
             let deadline = |waits: bool, last: Millis, span: Millis| match waits {
                 true => last.saturating_add(span),
@@ -290,14 +285,14 @@ impl Exchange<'_> {
                 }
             }
             // The side that closed first keeps its normal timeout to receive the rest.
-            let client = if half_closed && back.is_ready() { client_fin } else { client };
+            let client = if half_closed && downstream.is_ready() { client_fin } else { client };
             let server = if half_closed && up.is_ready() { server_fin } else { server };
             let since = self.server_awaited_since(self.server.awaited_since(down.is_reading()));
             let server = deadline(waits(down, self.up), since, server);
             // See `read_response`. In a tunnel each side has its own timeout.
             let may_pause = !self.up.tunnel
                 && !down.is_writing()
-                && (server < NEVER || (back.is_pending() && self.is_endless_call()));
+                && (server < NEVER || (downstream.is_pending() && self.is_endless_call()));
             let since = match self.up.is_reading() {
                 true => self.request_awaited_since(),
                 false => self.client.last_transfer(),

@@ -29,11 +29,11 @@ async fn a_connection_with_one_request_stays_out_of_the_event_loop() {
     let (mut user, client) = pair();
     let mut client = side(client);
     assert!(client.transport.cork());
-    client.transport.send(b"answer").await.unwrap();
+    client.transport.send(b"response").await.unwrap();
     client.transport.uncork();
     assert!(!client.has_more_input());
     assert!(client.transport.is_fresh());
-    assert_eq!(std::io::read_to_string(&mut user).unwrap(), "answer");
+    assert_eq!(std::io::read_to_string(&mut user).unwrap(), "response");
 }
 
 #[tokio::test]
@@ -102,11 +102,11 @@ async fn data_before_a_server_reset_reaches_a_client_that_still_sends() {
 #[test]
 fn a_client_that_times_out_still_gets_its_response() {
     let ((mut user, client), (server, mut peer)) = (pair(), pair());
-    user.write_all(b"question").unwrap();
+    user.write_all(b"request").unwrap();
     let peer = std::thread::spawn(move || {
         let mut request = Vec::new();
         peer.read_to_end(&mut request).unwrap();
-        peer.write_all(b"answer").unwrap();
+        peer.write_all(b"response").unwrap();
         request
     });
     let ended = proxy_io::runtime::runtime().unwrap().block_on(async {
@@ -128,10 +128,10 @@ fn a_client_that_times_out_still_gets_its_response() {
         exchange.finish(&mut down, &mut Timer::default()).await
     });
     assert_eq!(ended, Err(Halt::ClientTimeout));
-    assert_eq!(peer.join().unwrap(), b"question");
+    assert_eq!(peer.join().unwrap(), b"request");
     let mut received = Vec::new();
     user.read_to_end(&mut received).unwrap();
-    assert_eq!(received, b"answer");
+    assert_eq!(received, b"response");
 }
 
 #[test]
@@ -164,13 +164,13 @@ fn the_server_timeout_applies_to_a_paused_upload() {
 
 #[tokio::test]
 async fn data_sent_before_a_client_closes_is_kept_if_it_expects_no_response() {
-    let leaves = || {
+    let closed_client = || {
         let (mut user, client) = pair();
         user.write_all(b"load 1").unwrap();
         side(client)
     };
     let never = std::future::pending::<()>();
-    assert_eq!(unless_gone(Some((&mut leaves(), Gone::Always)), never).await, None);
+    assert_eq!(unless_gone(Some((&mut closed_client(), Gone::Always)), never).await, None);
     // The connection to the server completes long after the client has closed.
     let mut polls = 0;
     let connecting = poll_fn(|context| {
@@ -178,7 +178,7 @@ async fn data_sent_before_a_client_closes_is_kept_if_it_expects_no_response() {
         context.waker().wake_by_ref();
         if polls < 100 { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
     });
-    let mut client = leaves();
+    let mut client = closed_client();
     assert_eq!(unless_gone(Some((&mut client, Gone::IfResetOrEmpty)), connecting).await, Some(()));
     assert_eq!(client.input.bytes(), b"load 1");
 }

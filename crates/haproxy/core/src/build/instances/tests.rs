@@ -1,4 +1,4 @@
-//! Tests of the servers that DNS records give, without DNS.
+//! Tests of servers that are created from DNS records. No DNS query is sent.
 
 use control::Timestamp;
 use control::overrides::{Action, Override, Target};
@@ -25,7 +25,7 @@ fn start(lines: &str, numbers: &[u8]) -> Arc<Generation> {
 }
 
 /// The next generation, in which no server is busy.
-fn follow(before: &Generation, numbers: &[u8]) -> Arc<Generation> {
+fn next_generation(before: &Generation, numbers: &[u8]) -> Arc<Generation> {
     let mut config = (*before.config).clone();
     let proxy = Arc::make_mut(&mut config.proxies[0]);
     let template = &proxy.server_templates[0];
@@ -56,10 +56,13 @@ fn nodes_with_different_histories_hash_alike() {
     for kind in ["map-based", "consistent"] {
         let lines = format!("balance source\n hash-type {kind}\n {TEMPLATE}");
         let fresh = choices(&start(&lines, &[3, 20, 100]));
-        let grown = follow(&follow(&start(&lines, &[100, 7]), &[7, 20, 100]), &[100, 3, 20]);
+        let grown = next_generation(
+            &next_generation(&start(&lines, &[100, 7]), &[7, 20, 100]),
+            &[100, 3, 20],
+        );
         assert_eq!(choices(&grown), fresh, "{kind}");
         assert_eq!(fresh.iter().collect::<HashSet<_>>().len(), 3);
-        let swept = follow(&grown, &[3, 20, 100]);
+        let swept = next_generation(&grown, &[3, 20, 100]);
         assert_eq!((swept.servers().count(), choices(&swept)), (3, fresh), "{kind}");
     }
 }
@@ -67,7 +70,7 @@ fn nodes_with_different_histories_hash_alike() {
 #[test]
 fn a_consistent_hash_moves_only_the_clients_of_a_removed_server() {
     let before = start(&format!("balance source\n hash-type consistent\n {TEMPLATE}"), &[1, 2, 3]);
-    let (old, new) = (choices(&before), choices(&follow(&before, &[2, 3])));
+    let (old, new) = (choices(&before), choices(&next_generation(&before, &[2, 3])));
     for (old, new) in old.iter().zip(&new) {
         assert_eq!(old == new, &*old.0 != "web-203.0.113.1");
     }
@@ -81,17 +84,17 @@ fn a_new_server_obeys_overrides_and_init_state() {
     let record =
         Override { target, action: Action::Disable, by, node, at, until: None, local: false };
     before.process.overrides.replace(vec![record], Timestamp::default());
-    assert_eq!(lock(&follow(&before, &[1, 2, 3]).proxies[0].pool).in_use(), [0, 2]);
+    assert_eq!(lock(&next_generation(&before, &[1, 2, 3]).proxies[0].pool).in_use(), [0, 2]);
 
     let checked = start(&format!("{TEMPLATE} check init-state down"), &[]);
-    assert_eq!(lock(&follow(&checked, &[1]).proxies[0].pool).usable(), (0, 0));
+    assert_eq!(lock(&next_generation(&checked, &[1]).proxies[0].pool).usable(), (0, 0));
 }
 
 #[test]
 fn a_draining_server_returns_with_its_record() {
-    let draining = follow(&start(TEMPLATE, &[1, 2]), &[2]);
+    let draining = next_generation(&start(TEMPLATE, &[1, 2]), &[2]);
     assert_eq!(lock(&draining.proxies[0].pool).in_use(), [1]);
-    let back = follow(&draining, &[1, 2]);
+    let back = next_generation(&draining, &[1, 2]);
     assert_eq!(lock(&back.proxies[0].pool).in_use(), [0, 1]);
     assert!(back.proxies[0].servers[0].is(&draining.proxies[0].servers[0]));
 }
@@ -99,7 +102,7 @@ fn a_draining_server_returns_with_its_record() {
 #[test]
 fn use_server_still_names_its_server() {
     let lines = format!("{TEMPLATE}\n server own 198.51.100.1:80\n use-server own if TRUE");
-    let generation = follow(&start(&lines, &[1]), &[1, 2]);
+    let generation = next_generation(&start(&lines, &[1]), &[1, 2]);
     let proxy = &generation.config.proxies[0];
     assert!(matches!(proxy.use_server[0].0, ServerChoice::Known(0)));
     assert_eq!(&*proxy.servers[0].name, "own");

@@ -1,4 +1,4 @@
-//! One test for each row of the rule, without sockets.
+//! One test for each row of the table in `reload`, without sockets.
 
 use haproxy_cfg::{Memory, Options};
 use proxy_select::health::{Order, Outcome, Report};
@@ -116,7 +116,7 @@ fn health_is_kept_by_name_address_and_check() {
 }
 
 #[test]
-fn servers_that_track_a_kept_result_never_serve() {
+fn servers_that_track_a_failed_server_stay_down() {
     let text = " server s 192.0.2.1:80 check\nbackend far\n server s 192.0.2.1:80 track near/s\n\
                 backend near\n server s 192.0.2.1:80 track x/s";
     let old = start(text);
@@ -216,7 +216,7 @@ fn slots_and_queues_stay_with_the_old_generation() {
     };
     let old = start(text);
     assert_eq!(assign(&old), Assignment::Server(0));
-    let Assignment::Wait(ticket) = assign(&old) else { panic!("it does not wait") };
+    let Assignment::Wait(ticket) = assign(&old) else { panic!("the request was not queued") };
     let new = Arc::new(reload(&old, text));
     old.process.activate(&new);
     assert_eq!(assign(&new), Assignment::Server(0));

@@ -134,13 +134,13 @@ async fn run_to_verdict(
             return Verdict::Continue;
         };
         let mut wake_time = None;
-        let about = (&mut *txn, received);
+        let subject = (&mut *txn, received);
         let results = (&mut wake_time, &mut *changes);
         let running = run.drive(async |run| {
             drive_action(
                 run,
                 (name, arguments, proxy.as_deref()),
-                about,
+                subject,
                 timer,
                 results,
                 &mut inspection,
@@ -245,11 +245,11 @@ impl Outcome {
         let code = |value: Option<&Datum>| Self::Code(value.and_then(Datum::int).unwrap_or(0));
         ControlFlow::Break(match step {
             Step::Done(values) => code(values.last()),
-            Step::Wait(what, values) if what == "done" => code(values.first()),
-            Step::Wait(what, _) if what == "close" => Self::Reply(None),
-            Step::Wait(what, mut values) if what == "reply" => Self::Reply(values.pop()),
-            Step::Failed(why) => {
-                report_failure(txn, name, &why);
+            Step::Wait(operation, values) if operation == "done" => code(values.first()),
+            Step::Wait(operation, _) if operation == "close" => Self::Reply(None),
+            Step::Wait(operation, mut values) if operation == "reply" => Self::Reply(values.pop()),
+            Step::Failed(error) => {
+                report_failure(txn, name, &error);
                 Self::Code(0)
             }
             Step::Wait(..) | Step::Yield => return ControlFlow::Continue(step),
@@ -276,8 +276,8 @@ async fn drive_action(
         }
         let generation = std::sync::Arc::clone(&txn.generation);
         let mut priv_value = take_priv(&txn.plain_inputs());
-        let about = Subject::Rule(txn, received);
-        let mut context = ScriptContext::new(&generation, about);
+        let subject = Subject::Rule(txn, received);
+        let mut context = ScriptContext::new(&generation, subject);
         context.of_response = name.starts_with("tcp-res") || name.starts_with("http-res");
         context.proxy = proxy;
         context.changes = std::mem::take(changes);
@@ -287,7 +287,7 @@ async fn drive_action(
         store_priv(&txn.plain_inputs(), priv_value);
         resume_args = match Outcome::of(waits.observe(step), txn, name) {
             ControlFlow::Break(outcome) => return outcome,
-            ControlFlow::Continue(Step::Wait(what, values)) => match &*what {
+            ControlFlow::Continue(Step::Wait(operation, values)) => match &*operation {
                 "more" => {
                     let deadline = inspection.deadline.unwrap_or_default();
                     let more =
@@ -298,7 +298,7 @@ async fn drive_action(
                 _ if txn.skip_in_dry_run() => return Outcome::Code(0),
                 _ => {
                     let deadline = inspection.deadline.unwrap_or(clock::NEVER);
-                    let waiting = waits.perform(&what, &values);
+                    let waiting = waits.perform(&operation, &values);
                     let waiting = inspection.read_during(waiting, (txn, received), changes);
                     match timer.within(deadline, waiting).await {
                         Ok(result) => result,
@@ -319,13 +319,13 @@ async fn drive_action(
 }
 
 /// Logs why an action has failed. A request action may enforce access control, so the request is refused.
-fn report_failure(txn: &Transaction, name: &str, why: &str) {
+fn report_failure(txn: &Transaction, name: &str, error: &str) {
     if name.starts_with("http-req") || name.starts_with("tcp-req") {
         txn.record.rule_error.set(Some(RuleError::Script));
     }
     // The name is prefixed with the kind of rule.
     let name = name.rsplit(' ').next().unwrap_or_default();
-    log_error(&txn.generation, &format!("Lua function '{name}': {why}."));
+    log_error(&txn.generation, &format!("Lua function '{name}': {error}."));
 }
 
 /// Starts the head of a script's response. A status that cannot be final, such as a `100` that the script has copied,

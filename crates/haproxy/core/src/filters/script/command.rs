@@ -49,15 +49,15 @@ pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> 
         });
         resume_args = match waits.observe(step) {
             Step::Done(_) => break,
-            Step::Failed(why) => {
-                log_error(generation, &format!("Lua cli '{name}': {why}."));
+            Step::Failed(reason) => {
+                log_error(generation, &format!("Lua cli '{name}': {reason}."));
                 break;
             }
             Step::Yield => {
                 tokio::task::yield_now().await;
                 Vec::new()
             }
-            Step::Wait(what, values) => match &*what {
+            Step::Wait(operation, values) => match &*operation {
                 "done" | "close" | "reply" => break,
                 "send" => {
                     let text = values.first().and_then(Datum::text).unwrap_or_default();
@@ -65,7 +65,7 @@ pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> 
                     vec![Datum::Int(text.len() as i64)]
                 }
                 "receive" | "line" => vec!["".into()],
-                _ => waits.perform(&what, &values).await,
+                _ => waits.perform(&operation, &values).await,
             },
         };
     }

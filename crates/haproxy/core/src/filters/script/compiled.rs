@@ -41,7 +41,7 @@ impl Source<'_> {
     /// The compiled expression.
     ///
     /// # Errors
-    /// The message for the script.
+    /// The expression is invalid. The error is the message for the script.
     pub(super) fn expression(&self, generation: &Generation) -> Result<Expression, String> {
         let cached = KEY.with_borrow_mut(|key| {
             self.write_key(generation.id, key)?;
@@ -49,15 +49,15 @@ impl Source<'_> {
             Ok::<_, String>(found.ok_or_else(|| std::mem::take(key)))
         })?;
         cached.or_else(|key| {
-            let made = self.compile(generation)?;
+            let compiled = self.compile(generation)?;
             purge_old_expressions(generation);
-            let entry = (generation.id, made.clone());
+            let entry = (generation.id, compiled.clone());
             EXPRESSIONS.with_borrow_mut(|all| insert(all, MAX_EXPRESSIONS, key, entry));
-            Ok(made)
+            Ok(compiled)
         })
     }
 
-    /// Writes bytes that no other source has. That is cheaper than [`Self::text`].
+    /// Writes a key that is unique to this source. That is cheaper than [`Self::text`].
     fn write_key(&self, generation_id: u64, key: &mut Vec<u8>) -> Result<(), String> {
         key.clear();
         let mut add = |part: &[u8]| {
@@ -115,18 +115,15 @@ pub fn purge_old_expressions(generation: &Generation) {
     EXPRESSIONS.with_borrow_mut(|all| all.retain(|_, (id, _)| *id >= generation.id));
 }
 
-/// A case-sensitive regular expression.
-///
-/// # Errors
-/// It is invalid.
+/// Compiles a case-sensitive regular expression, or returns it from the cache.
 pub(super) fn regex(text: &[u8]) -> Result<Regex, String> {
     REGEXES.with_borrow_mut(|all| {
         if let Some(known) = all.get(text) {
             return Ok(known.clone());
         }
-        let made = Regex::new(&sample::raw::hide(text), false)?;
-        insert(all, MAX_REGEXES, text.to_vec(), made.clone());
-        Ok(made)
+        let compiled = Regex::new(&sample::raw::hide(text), false)?;
+        insert(all, MAX_REGEXES, text.to_vec(), compiled.clone());
+        Ok(compiled)
     })
 }
 

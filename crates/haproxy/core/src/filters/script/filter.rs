@@ -45,7 +45,6 @@ struct Filters {
     txn: Option<Box<Transaction>>,
     /// The variables of that copy when they were last merged into the stream.
     synced_variables: Variables,
-    /// Whether the response has started.
     response_started: bool,
 }
 
@@ -60,7 +59,6 @@ struct Filter {
     finished: bool,
 }
 
-/// The result of a filter's callback.
 #[derive(Debug, Default)]
 struct CallbackResult {
     /// The return value.
@@ -101,17 +99,17 @@ impl Filter {
         self.run.renew();
         let step = self.run.go(&mut context, &mut self.priv_value, args);
         result.wake_time = context.wake_time;
-        let why = match step {
-            Step::Wait(what, values) if what == "event" => {
+        let reason = match step {
+            Step::Wait(operation, values) if operation == "event" => {
                 let mut values = values.into_iter();
                 let mut next = || values.next().unwrap_or_default();
-                let (how, value) = (next(), next());
+                let (outcome, value) = (next(), next());
                 self.wants_data = [next().is_true(), next().is_true()];
                 if let (Datum::Text(sent), Datum::Text(left)) = (next(), next()) {
                     result.data = Some((sent, left));
                 }
                 result.value = value.int();
-                match how.text().as_deref() {
+                match outcome.text().as_deref() {
                     Some(b"fails") => value.text(),
                     Some(b"refuses") => {
                         let reply = Some(value).filter(|it| *it != Datum::Nil);
@@ -131,15 +129,15 @@ impl Filter {
             // The filter's class has declined this stream.
             Step::Done(values) if values.is_empty() => None,
             Step::Done(values) => values.get(1).and_then(Datum::text),
-            Step::Failed(why) => {
+            Step::Failed(reason) => {
                 self.finished = true;
-                Some(why.into_bytes())
+                Some(reason.into_bytes())
             }
             Step::Wait(..) | Step::Yield => Some(b"it has stopped".to_vec()),
         };
-        if let Some(why) = why {
-            let why = String::from_utf8_lossy(&why);
-            log_error(&generation, &format!("Lua filter '{}': {why}.", self.name));
+        if let Some(reason) = reason {
+            let reason = String::from_utf8_lossy(&reason);
+            log_error(&generation, &format!("Lua filter '{}': {reason}.", self.name));
             result.failed = true;
         } else {
             self.finished = true;

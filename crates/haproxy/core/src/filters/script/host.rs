@@ -36,7 +36,6 @@ pub(super) struct ScriptContext<'s> {
     pub(super) wake_time: Option<u64>,
     /// The script inspects the response, not the request.
     pub(super) of_response: bool,
-    /// The script's changes to the channels.
     pub(super) changes: ChannelChanges,
 }
 
@@ -147,8 +146,9 @@ impl Host for ScriptContext<'_> {
             "name of converter" => Ok(vec![sample::converter_called(&args.text(0)?).into()]),
             "input" => Ok(vec![self.input(args.flag(0)).into()]),
             "may wait" => {
-                let acts = matches!(&self.subject, Subject::Rule(txn, _) if !txn.record.http);
-                Ok(vec![(acts && !self.of_response).into()])
+                let is_tcp_rule =
+                    matches!(&self.subject, Subject::Rule(txn, _) if !txn.record.http);
+                Ok(vec![(is_tcp_rule && !self.of_response).into()])
             }
             "edit" => self.edit(&args),
             "send" => self.send(&args),
@@ -468,9 +468,9 @@ pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Re
                 // value.
                 "set header" => match args.bytes(2) {
                     Ok(value) => head.set(&header, &value),
-                    Err(why) => {
+                    Err(error) => {
                         head.remove(&header);
-                        return Err(why);
+                        return Err(error);
                     }
                 },
                 _ => drop(head.remove(&header)),

@@ -36,7 +36,6 @@ const FLUSH_SIZE: usize = 16 << 10;
 /// The service of a request. An extension of the transaction.
 #[derive(Debug)]
 pub(crate) struct Service {
-    /// The name of the service.
     name: Arc<str>,
     /// The script's task, once it runs, and its latest variables.
     running: Option<(JoinHandle<()>, SharedVariables)>,
@@ -197,17 +196,16 @@ impl Applet {
             let step = run.go(&mut ScriptContext::new(&generation, subject), &mut own, resume_args);
             self.priv_value.set(own);
             let step = waits.observe(step);
-            let is_output =
-                matches!(&step, Step::Wait(what, _) if what == "head" || what == "send");
+            let is_output = matches!(&step, Step::Wait(operation, _) if operation == "head" || operation == "send");
             if !is_output {
                 self.flush().await?;
             }
             resume_args = match step {
                 Step::Done(_) => break,
-                Step::Failed(why) => {
+                Step::Failed(reason) => {
                     log_error(
                         &generation,
-                        &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name),
+                        &format!("Lua applet {mode} '<lua.{}>': {reason}.", self.name),
                     );
                     if self.response != ResponseState::NotStarted {
                         // The client must see that the response is truncated.
@@ -219,7 +217,7 @@ impl Applet {
                     tokio::task::yield_now().await;
                     Vec::new()
                 }
-                Step::Wait(what, values) => match &*what {
+                Step::Wait(operation, values) => match &*operation {
                     "done" | "close" | "reply" => break,
                     "head" => self.start_response(&values),
                     "send" => self.send(&values).await?,
@@ -229,7 +227,7 @@ impl Applet {
                         self.receive(size.and_then(|size| usize::try_from(size).ok())).await?
                     }
                     "line" => self.read_line().await?,
-                    _ => waits.perform(&what, &values).await,
+                    _ => waits.perform(&operation, &values).await,
                 },
             };
         }
@@ -347,8 +345,11 @@ impl Applet {
             }
             if is_full {
                 let (name, limit) = (&self.name, MAX_READ >> 20);
-                let why = format!("cannot receive more than {limit} MiB at once");
-                log_error(&self.txn.generation, &format!("Lua applet http '<lua.{name}>': {why}."));
+                let reason = format!("cannot receive more than {limit} MiB at once");
+                log_error(
+                    &self.txn.generation,
+                    &format!("Lua applet http '<lua.{name}>': {reason}."),
+                );
             }
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

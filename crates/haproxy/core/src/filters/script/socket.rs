@@ -16,7 +16,7 @@ use proxy_io::timer::{sleep, timeout};
 use proxy_transport::linger::Lingering;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
-use tokio::sync::{Mutex as Turns, Notify, watch};
+use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 
 use super::wait::{FOREVER, MAX_READ, within};
 
@@ -34,11 +34,11 @@ const LINGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 /// Performs an operation on the connection in the first argument. `None`: the connection has ended.
-pub(super) async fn perform(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
+pub(super) async fn perform(operation: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
     let Datum::Handle(Handle(handle)) = args.first()? else { return None };
     let connection: Arc<Connection> = Arc::clone(handle).downcast().ok()?;
     let time = args.get(2).and_then(Datum::int).filter(|it| *it > 0);
-    match what {
+    match operation {
         "ends" => connection.address(args.get(1)?.is_true()).map(Datum::from),
         "write" => {
             let text = args.get(1)?.text()?;
@@ -193,8 +193,8 @@ struct Connection {
     side: Mutex<Option<Side>>,
     /// Serializes the reads of scripts that share the connection, as `writing` does their writes. `true`: a script has
     /// read.
-    reading: Turns<bool>,
-    writing: Turns<()>,
+    reading: AsyncMutex<bool>,
+    writing: AsyncMutex<()>,
     ended: Notify,
     /// How often scripts have read or written.
     uses: AtomicU64,
@@ -281,18 +281,18 @@ impl Connection {
 
     /// Closes the connection if `work` fails or is cancelled: a late response must not be mistaken for the next one.
     async fn or_close<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
-        struct Ending<'c>(&'c Connection);
-        impl Drop for Ending<'_> {
+        struct CloseOnDrop<'c>(&'c Connection);
+        impl Drop for CloseOnDrop<'_> {
             fn drop(&mut self) {
-                // Nor may the kernel deliver the request later.
+                // The kernel must not deliver the request later either.
                 if let Some(side) = self.0.end() {
                     side.transport.reset_on_drop();
                 }
             }
         }
-        let ending = Ending(self);
+        let guard = CloseOnDrop(self);
         work.await?;
-        std::mem::forget(ending);
+        std::mem::forget(guard);
         Ok(())
     }
 

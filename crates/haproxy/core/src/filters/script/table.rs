@@ -6,7 +6,7 @@ use sample::Value;
 
 use crate::state::{Generation, time};
 
-/// The most conditions that `dump` accepts.
+/// The maximum number of conditions that `dump` accepts.
 const MAX_CONDITIONS: usize = 4;
 
 /// `info`, `lookup` and `dump` of a proxy's table.

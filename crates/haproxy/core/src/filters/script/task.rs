@@ -146,11 +146,11 @@ async fn run_tasks(
     gate: ActivationGate,
 ) {
     let process = Arc::clone(&generation.process);
-    let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
+    let (mut load_time_tasks, mut later) = (JoinSet::new(), JoinSet::new());
     if let Some(waiter) = waiter {
-        spawn(&generation, scripts, &gate, &mut of_files);
+        spawn(&generation, scripts, &gate, &mut load_time_tasks);
         // Tasks run in the order in which they were spawned, so this one runs last.
-        of_files.spawn_local(async move { drop(waiter) });
+        load_time_tasks.spawn_local(async move { drop(waiter) });
     }
     let mut replaced: Option<Instant> = None;
     loop {
@@ -170,8 +170,8 @@ async fn run_tasks(
             None => {}
         }
     }
-    drop(of_files);
-    // In this order no task of a request is left without a thread.
+    drop(load_time_tasks);
+    // Mark first and then spawn, so that every task of a request gets a thread.
     process.extension::<Tasks>().mark_ended(scripts);
     spawn(&generation, scripts, &gate, &mut later);
     let _ = timeout(GRACE, later.join_all()).await;
@@ -202,17 +202,17 @@ async fn run_task(mut run: Driven<'_>, mut generation: Arc<Generation>, mut gate
         let mut context = ScriptContext::new(&generation, Subject::Detached);
         resume_args = match waits.observe(run.go(&mut context, &mut priv_value, resume_args)) {
             Step::Done(_) => return,
-            Step::Failed(why) => return log_error(&generation, &format!("Lua task: {why}.")),
+            Step::Failed(reason) => return log_error(&generation, &format!("Lua task: {reason}.")),
             Step::Yield => {
                 tokio::task::yield_now().await;
                 Vec::<Datum>::new()
             }
-            Step::Wait(what, _) if what == "done" => return,
-            Step::Wait(what, values) => {
-                if what != "sleep" {
+            Step::Wait(operation, _) if operation == "done" => return,
+            Step::Wait(operation, values) => {
+                if operation != "sleep" {
                     let _ = gate.changed().await;
                 }
-                waits.perform(&what, &values).await
+                waits.perform(&operation, &values).await
             }
         };
     }

@@ -23,7 +23,7 @@ use super::socket::{self, Opened, Used};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause before a connection is retried.
 pub(super) const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The most bytes that a script reads at once.
+/// The maximum number of bytes that a script reads at once.
 pub(super) const MAX_READ: usize = 64 << 20;
 
 /// What one run of a script waits for.
@@ -38,7 +38,7 @@ impl Waits {
     pub(super) fn observe(&mut self, step: Step) -> Step {
         let is_end = match &step {
             Step::Done(_) => true,
-            Step::Wait(what, _) => matches!(&**what, "done" | "close" | "reply"),
+            Step::Wait(operation, _) => matches!(&**operation, "done" | "close" | "reply"),
             Step::Yield | Step::Failed(_) => false,
         };
         if is_end {
@@ -51,15 +51,15 @@ impl Waits {
     /// that scripts that never wait do not pay for it.
     pub(super) fn perform(
         &mut self,
-        what: &str,
+        operation: &str,
         args: &[Datum],
     ) -> Pin<Box<impl Future<Output = Vec<Datum>>>> {
-        Box::pin(self.dispatch(what, args))
+        Box::pin(self.dispatch(operation, args))
     }
 
-    async fn dispatch(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
+    async fn dispatch(&mut self, operation: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
-        match what {
+        match operation {
             "sleep" => {
                 let time = Duration::from_millis(int(0).unwrap_or(0).max(0) as u64);
                 if time.is_zero() {
@@ -95,7 +95,7 @@ impl Waits {
                 }
             }
             "disconnect" | "ends" | "write" | "read" => {
-                vec![socket::perform(what, args, &mut self.used).await.into()]
+                vec![socket::perform(operation, args, &mut self.used).await.into()]
             }
             "http" => client::perform_request(args).await,
             _ => vec![Datum::Nil],
@@ -106,14 +106,14 @@ impl Waits {
 /// The timeout for a script that has set none: one day.
 pub(super) const FOREVER: Duration = Duration::from_secs(86_400);
 
-/// Awaits `what` for `time` milliseconds at most. Errors have HAProxy's texts.
+/// Awaits `future` for `time` milliseconds at most. Errors have HAProxy's texts.
 pub(super) async fn within<T>(
     time: Option<i64>,
     default_timeout: Duration,
-    what: impl Future<Output = io::Result<T>>,
+    future: impl Future<Output = io::Result<T>>,
 ) -> Result<T, &'static str> {
     let time = time.map_or(default_timeout, |time| Duration::from_millis(time as u64));
-    match timeout(time, what).await {
+    match timeout(time, future).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(_)) => Err("connection closed."),
         Err(_) => Err("timeout"),
@@ -159,9 +159,9 @@ pub(super) async fn connect(
     loop {
         let socket = open(address, port).await?;
         let Some((config, name)) = tls else { return Ok(Transport::Plain(socket)) };
-        let made = Transport::connect_tls(config, name, socket, &mut attempt).await;
+        let result = Transport::connect_tls(config, name, socket, &mut attempt).await;
         if !attempt.is_retry_due() {
-            return made.map(|(stream, _)| stream);
+            return result.map(|(stream, _)| stream);
         }
     }
 }
@@ -184,9 +184,10 @@ async fn open(address: &str, port: Option<u16>) -> io::Result<Socket> {
                     hosts::look_up(Requester::Script, host, port).await
                 }
             };
-            if let Some(made) = simulation::connect(*found.first().ok_or(io::ErrorKind::NotFound)?)
+            if let Some(result) =
+                simulation::connect(*found.first().ok_or(io::ErrorKind::NotFound)?)
             {
-                return made;
+                return result;
             }
             let stream = sys::blocking::connect(found).await?;
             stream.set_nodelay(true)?;
@@ -232,9 +233,9 @@ pub(super) fn plain_host(host: &str) -> Option<&str> {
 /// The TLS connector for sockets. As in HAProxy, it does not verify the server.
 fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
     static TLS: OnceLock<Result<Arc<tls::Connector>, String>> = OnceLock::new();
-    let made = TLS.get_or_init(|| {
+    let result = TLS.get_or_init(|| {
         let settings = ClientTls { traffic: true, verify: Verify::None, ..ClientTls::default() };
         tls::new_connector(&settings)
     });
-    made.as_ref().map_err(|error| io::Error::other(error.clone()))
+    result.as_ref().map_err(|error| io::Error::other(error.clone()))
 }

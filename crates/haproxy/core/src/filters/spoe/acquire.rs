@@ -31,7 +31,7 @@ use crate::upstream::spec::header_without_client;
 const BACKOFF_RANGE: [Millis; 2] = [2, 128];
 /// When one query has reached no agent, all waiting queries pause for this long.
 const RETRY_DELAY: Millis = 20;
-/// The most connection attempts that continue at a time without a waiting query.
+/// The maximum number of connection attempts that continue at a time without a waiting query.
 pub(super) const MAX_SPARES: usize = 16;
 /// The timeout of such an attempt, even without `timeout hello`.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,7 +96,6 @@ pub(super) enum AgentConnection {
     Exclusive(Box<ServerConnection>, Slot),
 }
 
-/// A query's search for a connection.
 pub(super) struct ConnectionSearch<'a> {
     pub(super) txn: &'a Transaction,
     pub(super) engine: &'a Arc<EngineState>,
@@ -147,10 +146,10 @@ impl ConnectionSearch<'_> {
         let (mut criteria, mut unreachable_agents, mut pause) =
             (SelectionCriteria::default(), Vec::new(), BACKOFF_RANGE[0]);
         let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
-        let (gives_up, broken) = (self.engine.config.fails_fast, ErrorCode::from(Status::IO));
+        let (fails_fast, broken) = (self.engine.config.fails_fast, ErrorCode::from(Status::IO));
         loop {
             let Some(attempt) = self.take_slot(&criteria, clock::NEVER).await else {
-                if gives_up {
+                if fails_fast {
                     return Err(broken);
                 }
                 // All agents are down, but this engine may have connections left. A busy one will be free soon.
@@ -182,7 +181,7 @@ impl ConnectionSearch<'_> {
                 }
                 // If the same agent fails again, there is no other.
                 Err(code)
-                    if gives_up && (is_unix || code == broken || clock::now() >= deadline) =>
+                    if fails_fast && (is_unix || code == broken || clock::now() >= deadline) =>
                 {
                     return Err(if code == ErrorCode::TIMEOUT { broken } else { code });
                 }
@@ -200,7 +199,7 @@ impl ConnectionSearch<'_> {
     }
 
     /// Until when unreachable agents are retried. `timeout processing` ends the whole query; without it, they get one
-    /// second for each of `retries`. An engine with `gives_up` always counts retries, as for other servers.
+    /// second for each of `retries`. An engine with `fails_fast` always counts retries, as for other servers.
     fn deadline(&self) -> Millis {
         let (engine, back) = (&self.engine.config, &self.back.config);
         if engine.timeouts[2].is_some() && !engine.fails_fast {
@@ -235,12 +234,12 @@ impl ConnectionSearch<'_> {
             return None;
         }
         let servers = &self.back.servers;
-        let has_one = |at: usize| servers.get(at).is_some_and(|it| it.idle.count() > 0);
+        let has_idle = |at: usize| servers.get(at).is_some_and(|it| it.idle.count() > 0);
         let force = lock(&self.back.pool).in_use().is_empty();
         let indexes: Vec<usize> = if force {
-            (0..servers.len()).filter(|at| has_one(*at)).collect()
+            (0..servers.len()).filter(|at| has_idle(*at)).collect()
         } else {
-            self.agents(has_one)
+            self.agents(has_idle)
         };
         for index in indexes {
             let criteria =
@@ -330,22 +329,22 @@ impl Attempt {
     fn spawn_connect(self) -> oneshot::Receiver<Result<AgentConnection, ErrorCode>> {
         let (mut sender, acquired) = oneshot::channel();
         tokio::task::spawn_local(async move {
-            let made = {
+            let result = {
                 let mut connecting = pin!(self.connect());
                 tokio::select! {
                     biased;
                     () = sender.closed() => {
                         let Ok(_permit) = self.engine.spares.try_acquire() else { return };
-                        let made = timeout(SPARE_TIMEOUT, connecting).await;
-                        made.unwrap_or(Err(ErrorCode::TIMEOUT))
+                        let result = timeout(SPARE_TIMEOUT, connecting).await;
+                        result.unwrap_or(Err(ErrorCode::TIMEOUT))
                     }
-                    made = &mut connecting => made,
+                    result = &mut connecting => result,
                 }
             };
-            match made {
+            match result {
                 Ok(connection) if sender.is_closed() => self.keep_spare(connection),
-                made => drop(sender.send(
-                    made.map(|connection| AgentConnection::Exclusive(connection, self.slot)),
+                result => drop(sender.send(
+                    result.map(|connection| AgentConnection::Exclusive(connection, self.slot)),
                 )),
             }
         });

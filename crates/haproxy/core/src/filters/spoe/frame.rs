@@ -8,7 +8,7 @@
 //! |---|---|
 //! | hello, disconnect | names with values |
 //! | notify | messages: name, number of arguments, names with values |
-//! | ack | actions: what, number of arguments, values |
+//! | ack | actions: type, number of arguments, values |
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -19,7 +19,7 @@ use crate::pool::connection::AgentCapabilities;
 
 /// The flag of a payload's last fragment.
 const FINAL: u32 = 1;
-/// The most bytes before a payload, not counting the length.
+/// The maximum number of bytes before a payload, not counting the length.
 pub(super) const MAX_HEADER_SIZE: usize = 1 + 4 + 10 + 10;
 /// The smallest `max-frame-size` that an agent may announce.
 pub(super) const MIN_FRAME_SIZE: usize = 256;
@@ -29,15 +29,13 @@ pub(super) const MIN_FRAME_SIZE: usize = 256;
 pub(crate) struct Status(pub u32);
 
 impl Status {
-    /// Nothing is wrong.
+    /// No error.
     pub(super) const NORMAL: Self = Self(0);
     /// The connection broke.
     pub(super) const IO: Self = Self(1);
-    /// A timeout has expired.
     pub(super) const TIMEOUT: Self = Self(2);
     /// A frame is larger than agreed.
     pub(super) const TOO_BIG: Self = Self(3);
-    /// A frame is invalid.
     pub(super) const INVALID: Self = Self(4);
     const NO_VERSION: Self = Self(5);
     const NO_SIZE: Self = Self(6);
@@ -49,7 +47,6 @@ impl Status {
 /// An agent's action: sets or unsets a variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Action {
-    /// The variable's scope.
     pub scope: Scope,
     /// Its name, without a prefix.
     pub name: String,
@@ -68,7 +65,6 @@ pub(crate) enum Frame {
     Ack {
         /// The stream and frame IDs of the NOTIFY.
         ids: (u64, u64),
-        /// The actions to apply.
         actions: Vec<Action>,
     },
     /// An unknown frame type, which is ignored.
@@ -235,7 +231,7 @@ pub fn frames(mut input: &[u8]) -> Vec<String> {
     }
 }
 
-/// What is left of a frame.
+/// The unparsed rest of a frame.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -301,7 +297,7 @@ impl<'a> Reader<'a> {
                 }
                 (b"max-frame-size", Some(Value::Int(it))) => max_frame_size = Some(it),
                 (b"capabilities", Some(Value::Text(it))) => {
-                    let has = |what: &[u8]| http::list::has(&it, what);
+                    let has = |capability: &[u8]| http::list::has(&it, capability);
                     capabilities = Some((has(b"fragmentation"), has(b"pipelining")));
                 }
                 _ => {}
@@ -339,7 +335,7 @@ impl<'a> Reader<'a> {
     }
 
     fn action(&mut self) -> Option<Action> {
-        let (what, count) = (self.byte()?, self.byte()?);
+        let (kind, count) = (self.byte()?, self.byte()?);
         let scope = match self.byte()? {
             0 => Scope::Process,
             1 => Scope::Session,
@@ -349,7 +345,7 @@ impl<'a> Reader<'a> {
             _ => return None,
         };
         let name = String::from_utf8_lossy(self.text()?).into_owned();
-        let value = match (what, count) {
+        let value = match (kind, count) {
             (1, 3) => self.value()?.map(Value::into_owned),
             (2, 2) => None,
             _ => return None,
@@ -363,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_as_long_as_the_protocol_says() {
+    fn varints_have_the_specified_length() {
         for (value, length) in [
             (0, 1),
             (239, 1),
@@ -428,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_agents() {
+    fn agent_frames_are_parsed() {
         let hello = |size: u8| {
             let text = b"\x07version\x08\x032.0\x0emax-frame-size\x03";
             [&text[..], &[size, 1], b"\x0ccapabilities\x08\x14async, fragmentation"].concat()
@@ -464,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn no_frame_panics() {
+    fn corrupted_frames_do_not_panic() {
         for (kind, payload) in [
             (101, &b"\x07version\x08\x032.0"[..]),
             (102, b"\x0bstatus-code\x03\x2a"),

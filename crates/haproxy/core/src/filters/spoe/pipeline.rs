@@ -46,7 +46,7 @@ pub(super) struct Pipeline {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What is to be sent.
+    /// The bytes to send.
     out: Vec<u8>,
     /// The sequence number of the next query.
     next: u64,
@@ -149,12 +149,12 @@ impl Pipeline {
         let (sender, response) = oneshot::channel();
         {
             let mut state = self.state.borrow_mut();
-            let of = frame::ids(request, state.next);
+            let ids = frame::ids(request, state.next);
             let notification =
-                frame::notify(of, payload, self.agreed).map_err(|_| ErrorCode::TOO_BIG)?;
+                frame::notify(ids, payload, self.agreed).map_err(|_| ErrorCode::TOO_BIG)?;
             state.next += 1;
             state.out.extend_from_slice(&notification);
-            state.waiting.insert(of, sender);
+            state.waiting.insert(ids, sender);
             state.waker.take().inspect(Waker::wake_by_ref);
         }
         let mut pending = PendingQuery { pipeline: self, since: clock::now(), acked: false };
@@ -186,19 +186,19 @@ impl Pipeline {
     /// Sends queries and receives ACKs until the connection ends.
     async fn run(self: Rc<Self>, mut connection: Box<ServerConnection>) {
         let (mut timer, mut sent) = (Timer::default(), 0);
-        let usual = self.slot.server().config.pool_purge.as_millis() as Millis;
-        let idle_timeout = connection.idle_timeout.unwrap_or(usual);
+        let default_timeout = self.slot.server().config.pool_purge.as_millis() as Millis;
+        let idle_timeout = connection.idle_timeout.unwrap_or(default_timeout);
         let mut used = clock::now();
         let status = loop {
             // Check every second whether the connection is still needed.
             let next_check = clock::now() + 1000;
-            let moved = poll_fn(|context| {
+            let polled = poll_fn(|context| {
                 if let Poll::Ready(status) = self.poll(context, &mut connection.side, &mut sent) {
                     return Poll::Ready(Some(status));
                 }
                 timer.poll(context, next_check).map(|_| None)
             });
-            if let Some(status) = moved.await {
+            if let Some(status) = polled.await {
                 break status;
             }
             if self.slot.is_out_of_rotation() {
@@ -228,8 +228,8 @@ impl Pipeline {
             let _ = waiter.send(Err(status));
         }
         // The agent may have closed already.
-        let goodbye_frame = frame::disconnect(status);
-        let sending = connection.side.transport.send(&goodbye_frame);
+        let disconnect = frame::disconnect(status);
+        let sending = connection.side.transport.send(&disconnect);
         let _ = timer.within(clock::now() + 1000, sending).await;
     }
 

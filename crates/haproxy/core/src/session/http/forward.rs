@@ -63,8 +63,8 @@ struct ForwardPlan {
 }
 
 impl Session {
-    /// Gets the response to a routed request, from a server or from the proxy itself, and forwards both bodies. The
-    /// backend's `session` ends with the response, and the `claim` on Lua tasks with the response's rules.
+    /// Gets the response to a routed request, from a server or from the proxy itself, and forwards both bodies.
+    /// `counted` is held until the response ends, and `task_guard` until its rules have run.
     ///
     /// # Errors
     /// The client gets a local response, or none.
@@ -72,7 +72,7 @@ impl Session {
         &mut self,
         back: &Arc<ProxyState>,
         counted: Option<CountedSession>,
-        claim: Option<TaskGuard>,
+        task_guard: Option<TaskGuard>,
         state: &mut RequestState,
     ) -> Result<(), Abort> {
         let is_bodiless = matches!(state.body, Framing::None | Framing::Length(0));
@@ -91,7 +91,8 @@ impl Session {
             None => self.send_with_retries(back, keep_server, state).await?,
         };
         let original = self.record_original_response(back, &server_response, coding, keep_server);
-        if let Err(abort) = self.check_response(back, &mut server_response, claim, state).await {
+        if let Err(abort) = self.check_response(back, &mut server_response, task_guard, state).await
+        {
             self.discard_response(back, server_response, &original, &abort, state);
             return Err(abort);
         }
@@ -189,7 +190,7 @@ impl Session {
         &mut self,
         back: &Arc<ProxyState>,
         server_response: &mut ServerResponse,
-        claim: Option<TaskGuard>,
+        task_guard: Option<TaskGuard>,
         state: &RequestState,
     ) -> Result<(), Abort> {
         let ServerResponse { connection, slot, up, parsed, .. } = server_response;
@@ -202,7 +203,7 @@ impl Session {
             &mut IncomingResponse { server: &mut connection.side, up, framing },
         )
         .await?;
-        drop(claim);
+        drop(task_guard);
         let is_bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
         filter::filter_head(&mut self.txn, &mut self.timer, true, is_bodiless).await?;
         if !parsed.upgrade && (is_bodiless || self.withholds_body(parsed, state)) {
@@ -275,7 +276,7 @@ impl Session {
             && !down.discards_body
             && !matches!(connection.side.transport, Transport::Multiplexed(_));
         let is_tunnel = parsed.upgrade || (is_open_ended && uses_tunnel_timeout(&self.txn, back));
-        let mut limits = self.silence_limits(back, is_tunnel);
+        let mut limits = self.inactivity_timeouts(back, is_tunnel);
         // A browser that has disconnected must not hold its server until `timeout tunnel`.
         limits.abort_on_close |= is_open_ended && self.is_multiplexed();
         // A client that disconnects after the response to its HEAD aborts nothing: a script runs to its end.

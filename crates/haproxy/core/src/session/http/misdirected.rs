@@ -1,5 +1,5 @@
 //! Finds requests whose host needs a client certificate that their connection has not presented. SNI selects the
-//! `crt-list` line that verifies a client, but rules and servers go by the host, and the client chooses both.
+//! `crt-list` line that verifies a client, but rules and servers use the host, and the client chooses both.
 
 use http::{h1, url};
 use proxy_transport::tls::Acceptor;

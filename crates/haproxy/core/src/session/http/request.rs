@@ -139,9 +139,9 @@ impl Session {
 
     /// Routes a request whose head has been read, and forwards it and its response.
     async fn handle_request(&mut self, state: &mut RequestState) -> Result<(), Abort> {
-        let claim = TaskGuard::of(&self.txn);
+        let task_guard = TaskGuard::of(&self.txn);
         let (back, counted) = self.route_request(state).await?;
-        let claim = claim.filter(|_| TaskGuard::is_needed(&self.txn, &back));
+        let task_guard = task_guard.filter(|_| TaskGuard::is_needed(&self.txn, &back));
         self.buffer_body_for_url_param(&back, state).await?;
         self.apply_marks();
         if state.client_aborted {
@@ -152,7 +152,7 @@ impl Session {
             }
             return Err(Abort::Close);
         }
-        self.forward(&back, counted, claim, state).await
+        self.forward(&back, counted, task_guard, state).await
     }
 
     /// Reads the next request up to the end of its head. `None`: the connection ends.
@@ -226,7 +226,7 @@ impl Session {
                         return Box::pin(self.reject_malformed(Cause::ProxyAbort, 400)).await;
                     }
                     Ok(Some(mut parsed)) => {
-                        parsed.keep_alive |= self.txn.forgives_two_lengths(&parsed);
+                        parsed.keep_alive |= self.txn.tolerates_two_lengths(&parsed);
                         match lenient.then(|| self.count_tolerated_violation(&limits)).flatten() {
                             Some(Penalty::Kill) => {
                                 self.txn.expose_client_stream(&mut self.client.transport);

@@ -38,9 +38,7 @@ const INITIAL_STREAM_WINDOW: usize = 65536;
 /// A response whose head has arrived. The head is in [`Transaction::response`].
 #[derive(Debug)]
 pub(crate) struct ServerResponse {
-    /// The connection to the server.
     pub connection: Box<ServerConnection>,
-    /// The request's slot on the server.
     pub slot: Option<Slot>,
     /// The request's flow, which may still be sending.
     pub up: Flow,
@@ -57,7 +55,6 @@ struct RequestOptions {
     keep_server: bool,
     /// The request asks for a protocol upgrade.
     upgrade: bool,
-    /// The framing of the body.
     framing: Framing,
     /// The length of the body, for FastCGI. `None`: unknown.
     length: Option<u64>,
@@ -408,7 +405,7 @@ impl Session {
         failure: &AttemptFailure,
         is_upgrade: bool,
     ) {
-        // A server that offers no tunnels has not got the request. Any client can cause this.
+        // A server that offers no tunnels has not received the request. Any client can cause this.
         let is_withheld = failure.is_unsent && is_upgrade;
         let is_excused = failure.has_responded || failure.is_stale || is_withheld;
         let Some(slot) = slot.filter(|_| !is_excused && self.is_server_fault(failure.halt)) else {
@@ -435,7 +432,7 @@ impl Session {
         // As in HAProxy, the client's connection closes without a response, so that the client sends the request again. But a
         // server may still execute it if it has received it, or if its sessions were shut down.
         let may_be_executed = was_received || failure.is_shut_down;
-        // A server that is stopping may still accept a connection: our own second try must not cost the client its retry.
+        // A server that is stopping may still accept a connection: our own resend must not prevent the client's retry.
         let closed_again = retry_state.was_resent
             && retry_state.is_idempotent
             && failure.halt == Halt::ServerAbort
@@ -555,7 +552,7 @@ impl Session {
         let before: Vec<Vec<u8>> = self.txn.request.all(name).map(<[u8]>::to_vec).collect();
         self.txn.request.set(name, server.config.name.as_bytes());
         let head = self.encode_request_head(connection, back, options);
-        // Only this server sees its name: the next try takes its `sni` from the request again.
+        // Only this server sees its name: the next attempt takes its `sni` from the request again.
         self.txn.request.remove(name);
         for value in &before {
             self.txn.request.add(name, value);
@@ -630,7 +627,7 @@ impl Session {
         let mut has_buffered = false;
         loop {
             if !std::mem::take(&mut has_buffered) {
-                let limits = self.silence_limits(back, false);
+                let limits = self.inactivity_timeouts(back, false);
                 let (client, server) = (&mut self.client, &mut connection.side);
                 let mut exchange = Exchange { client, server, up: &mut *up, limits };
                 match exchange.read_response(&mut self.timer).await {
@@ -677,7 +674,7 @@ impl Session {
             {
                 return Err(Halt::BadServer);
             }
-            parsed.keep_alive |= self.txn.forgives_two_lengths(&parsed);
+            parsed.keep_alive |= self.txn.tolerates_two_lengths(&parsed);
             match lenient.then(|| self.count_tolerated_response(connection)).flatten() {
                 Some(Penalty::Kill) => return Err(Halt::ServerAbort),
                 Some(Penalty::Drain) => parsed.keep_alive = false,

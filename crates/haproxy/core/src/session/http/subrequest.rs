@@ -21,7 +21,7 @@ use crate::txn::termination::{Abort, Halt};
 use crate::upstream::private::PrivateConnections;
 use crate::upstream::{connect, fetch};
 
-/// The most bytes of the service's response body that are passed on.
+/// The maximum number of bytes of the service's response body that are passed on.
 const MAX_BODY_SIZE: usize = 1 << 20;
 
 impl Session {

@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use crate::session::Session;
 use crate::state::sessions::Timer;
 
-/// The most idle workers that a thread keeps. Further ones exit.
+/// The maximum number of idle workers that a thread keeps. Further ones exit.
 const MAX_IDLE_WORKERS: usize = 256;
 
 thread_local! {

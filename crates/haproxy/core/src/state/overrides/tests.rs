@@ -52,7 +52,7 @@ fn record(name: &str, action: Action) -> Override {
 const DRAIN: Action = Action::Drain { deadline: None };
 
 /// The servers that get no new clients, each with its state.
-fn out(generation: &Generation) -> Vec<String> {
+fn unusable(generation: &Generation) -> Vec<String> {
     let all = generation.process.overrides.servers(None).into_iter();
     all.filter(|it| !it.usable).map(|it| format!("{} {}", it.name, it.state)).collect()
 }
@@ -65,26 +65,26 @@ fn command(generation: &Generation, order: Order) {
 #[test]
 fn an_override_is_in_effect_from_the_start_and_after_a_reload() {
     let generation = start(vec![record("app/b", Action::Disable), record("app/new", DRAIN)]);
-    assert_eq!(out(&generation), ["app/b MAINT", "api/c MAINT (via app/b)"]);
+    assert_eq!(unusable(&generation), ["app/b MAINT", "api/c MAINT (via app/b)"]);
     let text = CONFIG.replace("backend api", " server new 198.51.100.4:80\nbackend api");
     let generation = reload(&generation, &text);
-    assert_eq!(out(&generation), ["app/b MAINT", "app/new DRAIN", "api/c MAINT (via app/b)"]);
+    assert_eq!(unusable(&generation), ["app/b MAINT", "app/new DRAIN", "api/c MAINT (via app/b)"]);
     generation.process.overrides.replace(Vec::new(), at(1));
-    assert_eq!(out(&generation), [""; 0]);
+    assert_eq!(unusable(&generation), [""; 0]);
 }
 
 #[test]
-fn commands_change_only_the_layer_below() {
+fn commands_take_effect_only_after_the_override_ends() {
     let generation = start(vec![record("app/a", DRAIN)]);
     command(&generation, Order::Ready);
-    assert_eq!(out(&generation), ["app/a DRAIN"]);
+    assert_eq!(unusable(&generation), ["app/a DRAIN"]);
     command(&generation, Order::Maintain);
     generation.process.overrides.replace(Vec::new(), at(1));
-    assert_eq!(out(&generation), ["app/a MAINT"]);
+    assert_eq!(unusable(&generation), ["app/a MAINT"]);
 }
 
 #[test]
-fn a_weight_override_hides_the_weight_below_until_it_ends() {
+fn a_weight_override_hides_the_own_weight_until_it_ends() {
     let generation = start(vec![record("app/a", Action::Weight { weight: Some(3) })]);
     let weight = || generation.process.overrides.servers(Some(&target("app/a")))[0].weight;
     lock(&generation.proxies[0].pool).set_weight(0, 7);
@@ -97,17 +97,17 @@ fn a_weight_override_hides_the_weight_below_until_it_ends() {
 fn an_address_matches_in_every_backend_and_follows_a_server_that_moves() {
     let generation = start(vec![record("198.51.100.1:81", DRAIN)]);
     let overrides = &generation.process.overrides;
-    assert_eq!(out(&generation), ["api/a DRAIN"]);
+    assert_eq!(unusable(&generation), ["api/a DRAIN"]);
     overrides.replace(vec![record("198.51.100.1", DRAIN)], at(1));
-    assert_eq!(out(&generation), ["app/a DRAIN", "api/a DRAIN"]);
+    assert_eq!(unusable(&generation), ["app/a DRAIN", "api/a DRAIN"]);
     let app = &generation.proxies[0];
     for (address, count) in [("198.51.100.9:80", 1), ("198.51.100.1:8080", 2)] {
         *app.servers[0].address.write().unwrap() = address.parse().ok();
         overrides.follow_address(&generation, app, &app.servers[0]);
-        assert_eq!(out(&generation).len(), count);
+        assert_eq!(unusable(&generation).len(), count);
     }
     overrides.replace(vec![record("198.51.100.1", DRAIN), record("app/a", Action::Enable)], at(2));
-    assert_eq!(out(&generation), ["api/a DRAIN"]);
+    assert_eq!(unusable(&generation), ["api/a DRAIN"]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_deadline_turns_a_drain_into_maintenance_and_an_expiry_ends_it() {
         [(9, Some(at(10)), "app/a DRAIN"), (10, Some(at(20)), "app/a MAINT"), (20, None, "")]
     {
         assert_eq!(generation.process.overrides.advance(at(now)), next);
-        assert_eq!(out(&generation).concat(), expected);
+        assert_eq!(unusable(&generation).concat(), expected);
     }
 }
 

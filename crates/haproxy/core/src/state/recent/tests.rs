@@ -11,7 +11,7 @@ fn at(seconds: u64) -> Timestamp {
     Timestamp::from_micros((START + seconds) * 1_000_000)
 }
 
-/// A request that its server has answered with 500.
+/// A request to which its server responded with 500.
 fn failed(server: &str, target: &str) -> Record {
     Record {
         backend: Some("app".into()),
@@ -162,7 +162,7 @@ fn the_window_starts_at_a_full_minute_and_records_expire() {
 }
 
 #[test]
-fn filters_select_requests_or_say_why_they_cannot() {
+fn filters_select_requests_and_invalid_ones_are_explained() {
     let recent = RecentRequests::new(at(0));
     add(&recent, 0, &failed("a", "/api/x"), 0);
     add(&recent, 0, &failed("a", "/shop"), 0);

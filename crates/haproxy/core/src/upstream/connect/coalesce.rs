@@ -111,9 +111,11 @@ pub(crate) async fn connect_or_join(
             attempt.outcome.get().cloned().map_or(Poll::Pending, Poll::Ready)
         });
         // The task enforces `timeout connect`.
-        let made = timer.within(NEVER, outcome).await.map_err(|_| ConnectError::Timeout)?;
-        let made =
-            made.map_err(|why| Failure { why, is_shared: attempt.failure_reported.replace(true) })?;
+        let result = timer.within(NEVER, outcome).await.map_err(|_| ConnectError::Timeout)?;
+        let result = result.map_err(|reason| Failure {
+            reason,
+            is_shared: attempt.failure_reported.replace(true),
+        })?;
         if attempt.client == requested_by.client
             && let Some(connection) = attempt.first_stream.take()
         {
@@ -121,7 +123,8 @@ pub(crate) async fn connect_or_join(
         }
         // Join no older connection: a request that is repeated because such a connection was closed has no further
         // retry.
-        if let Some(found) = multiplexed::join_if(&spec, &requested_by, |it| Arc::ptr_eq(it, &made))
+        if let Some(found) =
+            multiplexed::join_if(&spec, &requested_by, |it| Arc::ptr_eq(it, &result))
         {
             let mut connection = from_stream(&spec, found);
             connection.reused = true;
@@ -190,15 +193,15 @@ fn join_or_start(
         };
         let connecting =
             connect(spec, &generation, &back, Some(&server), Some(requested_by), &mut timer);
-        let made = tokio::select! {
+        let result = tokio::select! {
             biased;
             () = unwanted => Err(ConnectError::Timeout),
-            made = connecting => made,
+            result = connecting => result,
         };
         if is_spare {
             SPARES.with_borrow_mut(|all| all.remove(&pool));
         }
-        let _ = attempt.outcome.set(made.map(|connection| {
+        let _ = attempt.outcome.set(result.map(|connection| {
             let info = Arc::clone(&connection.info);
             attempt.first_stream.set(Some(connection));
             info

@@ -11,7 +11,6 @@ use tokio::net::TcpSocket;
 
 use super::*;
 
-/// The spec for a server with this name.
 fn spec(name: &str) -> ConnectSpec {
     ConnectSpec { name: Some(name.to_owned()), ..ConnectSpec::default() }
 }
@@ -92,7 +91,7 @@ fn a_shared_connection_is_found_unless_it_is_full_or_private() {
 }
 
 #[test]
-fn a_401_gives_no_connection_to_another_client() {
+fn a_connection_made_private_by_a_401_is_not_given_to_another_client() {
     proxy_io::runtime::runtime().unwrap().block_on(async {
         let (stream, server) = connect("a", 1, Reuse::Always);
         assert!(find("a", 2, Reuse::Always).is_some());
