@@ -169,8 +169,8 @@ fn preferred<'a>(
     }
     for (wanted, quality) in accepted {
         // As in HAProxy, the last configured algorithm is tried first.
-        let fits = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
-        if let Some(found) = algorithms.iter().rev().find(fits)
+        let is_accepted = |it: &&Algorithm| wanted == b"*" || is(**it, wanted);
+        if let Some(found) = algorithms.iter().rev().find(is_accepted)
             && quality > best.0
         {
             best = (quality, Some(*found));
@@ -286,16 +286,21 @@ impl BodyCompressor {
         Some(compressor)
     }
 
-    /// Starts to compress a response, and updates its headers. `None`: a CPU, rate or memory limit is reached.
+    /// Starts to compress a response. The caller must [update its head](Self::update_response_head). `None`: a CPU,
+    /// rate or memory limit is reached.
     pub(crate) fn for_response(
         algorithm: Algorithm,
         txn: &mut Transaction,
         back: &Arc<ProxyState>,
-        framing: Framing,
     ) -> Option<Box<Self>> {
         let mut compressor = Self::new(algorithm, txn)?;
         compressor.proxies = Some([Arc::clone(&txn.front), Arc::clone(back)]);
-        let head = &mut txn.response;
+        txn.record.compression = Some(name(algorithm));
+        Some(compressor)
+    }
+
+    /// Changes the headers of a response that had this framing to those of its compressed form.
+    pub(crate) fn update_response_head(&self, head: &mut Head, framing: Framing) {
         if framing != Framing::Chunked {
             head.remove(b"content-length");
             head.add(b"transfer-encoding", b"chunked");
@@ -308,9 +313,7 @@ impl BodyCompressor {
             head.replace(index, &weak);
         }
         vary_on_encoding(head);
-        compressor.label(head);
-        txn.record.compression = Some(name(algorithm));
-        Some(compressor)
+        self.label(head);
     }
 
     /// `None`: a CPU, rate or memory limit is reached.
@@ -531,23 +534,25 @@ mod tests {
                 "backend b\n mode http\n compression algo gzip\n{}",
                 types.iter().map(|it| format!(" compression type {it}\n")).collect::<String>()
             );
-            let generation = haproxy_cfg::Memory::new().with("/h", text);
+            let files = haproxy_cfg::Memory::new().with("/h", text);
             let loaded =
-                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &generation);
+                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &files);
             Arc::clone(&loaded.config.unwrap().proxies[0])
         };
         let (any, plain) = (proxy(&[]), proxy(&["text/plain", "text/css"]));
-        let may = |proxy: &Proxy, fields: &[(&str, &str)]| {
+        let is_eligible = |proxy: &Proxy, fields: &[(&str, &str)]| {
             is_compressible(proxy, proxy, &head(fields), Framing::Length(5))
         };
-        assert!(may(&any, &[]) && !may(&plain, &[]));
-        assert!(may(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
-        assert!(!may(&plain, &[("content-type", "text/html")]));
-        assert!(!may(&any, &[("content-type", "multipart/mixed")]));
-        assert!(!may(&any, &[("cache-control", "public, no-transform")]));
-        assert!(!may(&any, &[("content-encoding", "identity")]));
-        assert!(may(&any, &[("etag", "W/\"\"")]) && !may(&any, &[("etag", "W/\"")]));
-        assert!(!may(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
+        assert!(is_eligible(&any, &[]) && !is_eligible(&plain, &[]));
+        assert!(is_eligible(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
+        assert!(!is_eligible(&plain, &[("content-type", "text/html")]));
+        assert!(!is_eligible(&any, &[("content-type", "multipart/mixed")]));
+        assert!(!is_eligible(&any, &[("cache-control", "public, no-transform")]));
+        assert!(!is_eligible(&any, &[("content-encoding", "identity")]));
+        assert!(
+            is_eligible(&any, &[("etag", "W/\"\"")]) && !is_eligible(&any, &[("etag", "W/\"")])
+        );
+        assert!(!is_eligible(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
         for framing in [Framing::None, Framing::Length(0), Framing::UntilClose] {
             assert!(!is_compressible(&any, &any, &head(&[]), framing));
         }

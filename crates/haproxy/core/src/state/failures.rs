@@ -9,6 +9,7 @@ use control::proxy::Nature;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::record::Record;
+use sample::termination::{Cause, Phase, Termination};
 use sorting::Arrange as _;
 
 use super::outage::Outage;
@@ -41,7 +42,8 @@ struct FailureHistory {
 
 #[derive(Debug)]
 struct Kind {
-    termination: [u8; 2],
+    /// `None`: a failed handshake, which has no termination state.
+    termination: Option<Termination>,
     reason: String,
     nature: Nature,
     count: u64,
@@ -89,23 +91,22 @@ pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
     let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
     if !has_backend {
         Nature::Stray
-    } else if is_tunnel && record.termination.starts_with(b"sD") {
+    } else if is_tunnel && record.termination == Termination::new(Cause::ServerTimeout, Phase::Data)
+    {
         Nature::Idle
     } else {
         Nature::Fault
     }
 }
 
-/// A failed handshake has no termination state.
-const HANDSHAKE: [u8; 2] = *b"  ";
-
 impl Failures {
     /// Records a session's termination state if it is a failure. Client aborts and intended results of rules are not.
-    pub(crate) fn session_ended(&self, termination: [u8; 2], nature: Nature) {
-        if matches!(termination[0], b'S' | b's' | b'R' | b'I')
-            || matches!(&termination, b"PC" | b"PH")
+    pub(crate) fn session_ended(&self, termination: Termination, nature: Nature) {
+        let Termination { cause, phase } = termination;
+        if cause.is_server_or_proxy_error()
+            || matches!((cause, phase), (Cause::ProxyAbort, Phase::Connect | Phase::Headers))
         {
-            self.record(termination, String::new(), nature);
+            self.record(Some(termination), String::new(), nature);
         }
     }
 
@@ -134,7 +135,7 @@ impl Failures {
                 )
             );
             let nature = if is_rejected { Nature::Fault } else { Nature::Stray };
-            self.record(HANDSHAKE, proxy_transport::tls::describe_client_error(error), nature);
+            self.record(None, proxy_transport::tls::describe_client_error(error), nature);
         }
     }
 
@@ -146,11 +147,11 @@ impl Failures {
     /// Whether a failure to start a connection should be logged now. This rate-limits the message.
     pub(crate) fn may_log(&self) -> bool {
         let (now, history) = (clock::now(), &mut *lock(&self.0));
-        let may = now >= history.next_log;
-        if may {
+        let is_due = now >= history.next_log;
+        if is_due {
             history.next_log = now + LOG_INTERVAL;
         }
-        may
+        is_due
     }
 
     fn next_period(&self, totals: Totals) {
@@ -161,7 +162,7 @@ impl Failures {
         }
     }
 
-    fn record(&self, termination: [u8; 2], reason: String, nature: Nature) {
+    fn record(&self, termination: Option<Termination>, reason: String, nature: Nature) {
         let now = clock::now();
         let history = &mut *lock(&self.0);
         history.kinds.retain(|kind| now.saturating_sub(kind.last) < EXPIRY);
@@ -173,7 +174,7 @@ impl Failures {
             (kind.count, kind.last) = (kind.count + 1, now);
             kind.recent[1] += 1;
         } else {
-            // Clients can create kinds at will, which must not crowd out the one that matters.
+            // Clients can cause any number of kinds, so the oldest is dropped to make room for a new one.
             history.kinds.arrange_by_key(|kind| std::cmp::Reverse(kind.last));
             history.kinds.truncate(MAX_KINDS - 1);
             let kind = Kind {
@@ -202,16 +203,18 @@ impl Failures {
         let recent = history.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < EXPIRY);
         let mut all: Vec<_> = recent
             .map(|kind| proxy::Failures {
-                ended: String::from_utf8_lossy(&kind.termination).trim().to_owned(),
+                ended: kind.termination.map(|it| it.to_string()).unwrap_or_default(),
                 reason: match kind.termination {
-                    [b'S', b'C'] => history.connect_error.clone(),
+                    Some(Termination { cause: Cause::ServerAbort, phase: Phase::Connect }) => {
+                        history.connect_error.clone()
+                    }
                     _ => kind.reason.clone(),
                 },
                 nature: kind.nature,
                 count: kind.count,
                 recent: failed(kind),
                 among: match kind.termination {
-                    HANDSHAKE => handshakes + failed(kind),
+                    None => handshakes + failed(kind),
                     // The failed requests may have started before the period.
                     _ => requests.max(failed(kind)),
                 },
@@ -231,8 +234,16 @@ mod tests {
     #[test]
     fn failures_are_counted_by_kind_and_intended_terminations_are_not() {
         let failures = Failures::default();
-        for termination in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
-            failures.session_ended(*termination, Nature::Fault);
+        for (cause, phase) in [
+            (Cause::ServerTimeout, Phase::Headers),
+            (Cause::ServerAbort, Phase::Connect),
+            (Cause::ServerTimeout, Phase::Headers),
+            (Cause::Normal, Phase::None),
+            (Cause::ClientAbort, Phase::Data),
+            (Cause::ProxyAbort, Phase::Request),
+            (Cause::LocalResponse, Phase::Request),
+        ] {
+            failures.session_ended(Termination { cause, phase }, Nature::Fault);
         }
         failures.handshake_failed(&ErrorKind::UnexpectedEof.into());
         failures.connect_failed(&std::io::Error::other("its certificate has expired"));
@@ -246,22 +257,23 @@ mod tests {
     }
 
     #[test]
-    fn earlier_traffic_hides_no_outage() {
+    fn earlier_traffic_does_not_hide_an_outage() {
         let failures = Failures::default();
         let totals = |requests| Totals { requests, handshakes: 0 };
+        let aborted = Termination::new(Cause::ServerAbort, Phase::Headers);
         let share =
             |requests| failures.current(totals(requests)).pop().map(|it| (it.recent, it.among));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         failures.next_period(totals(1000));
         assert_eq!(share(1000), Some((1, 1000)));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         failures.next_period(totals(1001));
-        failures.session_ended(*b"SH", Nature::Fault);
+        failures.session_ended(aborted, Nature::Fault);
         assert_eq!(share(1002), Some((2, 2)));
     }
 
     #[test]
-    fn noise_leaves_room_for_a_new_kind() {
+    fn a_new_kind_is_recorded_when_the_list_is_full() {
         let failures = Failures::default();
         for number in 0..=MAX_KINDS {
             failures.handshake_failed(&std::io::Error::other(number.to_string()));
@@ -272,11 +284,11 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
+    fn an_idle_tunnel_has_not_failed_unless_its_server_never_responded() {
         let is_idle = |http, status, bytes_read| {
             let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
-            nature(&Record { termination: *b"sD--", status, bytes_read, ..new }, true)
-                == Nature::Idle
+            let termination = Termination::new(Cause::ServerTimeout, Phase::Data);
+            nature(&Record { termination, status, bytes_read, ..new }, true) == Nature::Idle
         };
         assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
         assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));

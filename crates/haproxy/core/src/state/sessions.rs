@@ -12,6 +12,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
 use rustc_hash::FxHashSet;
+use sample::termination::Cause;
 use sorting::Arrange as _;
 
 use super::draining::DrainState;
@@ -52,7 +53,6 @@ impl Eq for ByNumber {}
 /// is kept small.
 #[derive(Debug)]
 pub struct SessionHandle {
-    /// The session's number.
     pub number: u64,
     /// See [`Self::since`]. Five bytes last for 34 years.
     since: [u8; 5],
@@ -73,7 +73,7 @@ pub struct SessionHandle {
     pub thread: u16,
     /// [`ACTIVE`], [`RELOAD_PENDING`], [`HAS_OLD_STREAMS`], [`CLOSING`] or [`ENDED`].
     state: AtomicU8,
-    /// Why the request is cancelled, as the first character of a termination state; 0: it is not. May include
+    /// Why the request is cancelled, as the letter of a [`Cause`]; 0: it is not. May include
     /// [`WITH_SERVER`].
     cancellation: AtomicU8,
     waker: OnceLock<Waker>,
@@ -88,7 +88,8 @@ pub struct LocalEndpoint {
     is_datagram: bool,
     /// The listener's counters (`option socket-stats`).
     counters: Option<Arc<Counters>>,
-    /// What streams of these connections get: the same counters, but no address, since they are not connections.
+    /// The endpoint for streams of these connections: the same counters, but no address, since they are not
+    /// connections.
     for_streams: Option<Arc<Self>>,
 }
 
@@ -196,10 +197,9 @@ impl SessionList {
 
     /// How many connections and streams there are.
     pub(crate) fn count(&self) -> usize {
-        self.shards.iter().map(|part| lock(part).len()).sum()
+        self.shards.iter().map(|shard| lock(shard).len()).sum()
     }
 
-    /// The session with this number.
     pub fn get(&self, number: u64) -> Option<Arc<SessionHandle>> {
         lock(self.shard(number)).get(&number).map(|it| Arc::clone(&it.0))
     }
@@ -217,8 +217,8 @@ impl SessionList {
     /// The matching sessions, the oldest first.
     fn matching(&self, is_wanted: impl Fn(&SessionHandle) -> bool) -> Vec<Arc<SessionHandle>> {
         let mut found = Vec::new();
-        for part in &self.shards {
-            found.extend(lock(part).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
+        for shard in &self.shards {
+            found.extend(lock(shard).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
         }
         found.arrange_by_key(|handle| handle.number);
         found
@@ -230,20 +230,19 @@ impl SessionList {
         let all =
             self.matching(|it| it.target() != 0 && before.is_none_or(|before| it.is_older(before)));
         // The youngest first, so that a queued session does not get the slot of a cancelled one.
-        all.iter().rev().for_each(|handle| handle.cancel(b'K'));
+        all.iter().rev().for_each(|handle| handle.cancel(Cause::Killed));
         all.len()
     }
 
-    /// Cancels all current sessions of a server. `cause` is the first character of the termination state.
-    pub fn cancel_on_server(&self, server: &ServerState, cause: u8) {
+    pub fn cancel_on_server(&self, server: &ServerState, cause: Cause) {
         self.cancel_on_server_since(server, cause, 0);
     }
 
     /// Like `cancel_on_server`, but spares sessions of generations before `first`.
-    pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: u8, first: u64) {
-        let at = server.identity();
+    pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: Cause, first: u64) {
+        let identity = server.identity();
         let is_affected =
-            |it: &SessionHandle| it.target() == at && (first == 0 || !it.is_older(first));
+            |it: &SessionHandle| it.target() == identity && (first == 0 || !it.is_older(first));
         // Collect all before cancelling any, so that a session that inherits a freed slot is not included.
         self.matching(is_affected).iter().for_each(|handle| handle.cancel_with_server(cause));
     }
@@ -329,8 +328,8 @@ impl SessionHandle {
 
     /// Records the session's backend, and its server if it has one.
     pub fn set_target(&self, back: &ProxyState, server: Option<&ServerState>) {
-        let at = server.map_or_else(|| back.identity(), ServerState::identity);
-        self.target.store(at, Ordering::Release);
+        let identity = server.map_or_else(|| back.identity(), ServerState::identity);
+        self.target.store(identity, Ordering::Release);
     }
 
     /// Records that the request is over, and clears its cancellation.
@@ -379,8 +378,8 @@ impl SessionHandle {
 
     /// Makes the session close once it is idle, because the process stops or the session is draining.
     pub fn close_when_idle(&self) {
-        let part = |state| (state != ENDED).then_some(CLOSING);
-        if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, part).is_ok() {
+        let to_closing = |state| (state != ENDED).then_some(CLOSING);
+        if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, to_closing).is_ok() {
             self.wake();
         }
     }
@@ -419,8 +418,8 @@ impl SessionHandle {
     }
 
     /// Cancels the request because of its server, unless it is already cancelled.
-    fn cancel_with_server(&self, cause: u8) {
-        let cancellation = cause | WITH_SERVER;
+    fn cancel_with_server(&self, cause: Cause) {
+        let cancellation = cause as u8 | WITH_SERVER;
         let _ = self.cancellation.compare_exchange(
             0,
             cancellation,
@@ -437,23 +436,28 @@ impl SessionHandle {
 
     /// Clears a cancellation that was due to the previous server, because the request is retried.
     pub(crate) fn clear_server_cancellation(&self) {
-        let spared = |cancellation| (cancellation & WITH_SERVER != 0).then_some(0);
-        let _ = self.cancellation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);
+        let clear = |cancellation| (cancellation & WITH_SERVER != 0).then_some(0);
+        let _ = self.cancellation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, clear);
     }
 }
 
 impl Cancellation for SessionHandle {
-    fn cancel(&self, cause: u8) {
-        self.cancellation.store(cause, Ordering::Relaxed);
+    type Cause = Cause;
+
+    fn cancel(&self, cause: Cause) {
+        self.cancellation.store(cause as u8, Ordering::Relaxed);
         self.wake();
     }
 
-    fn cause(&self) -> Option<u8> {
-        Some(self.cancellation.load(Ordering::Relaxed) & !WITH_SERVER).filter(|cause| *cause != 0)
+    fn cause(&self) -> Option<Cause> {
+        match self.cancellation.load(Ordering::Relaxed) {
+            0 => None,
+            stored => Cause::from_letter(stored & !WITH_SERVER),
+        }
     }
 
     fn poll_cancelled(&self, context: &Context<'_>) -> bool {
         self.register_waker(context);
-        self.cause().is_some()
+        self.cancellation.load(Ordering::Relaxed) != 0
     }
 }

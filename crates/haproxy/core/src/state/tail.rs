@@ -13,6 +13,7 @@ use control::requests::{Batch, Choice, Passed, Spent};
 use sample::inputs::Inputs;
 use sample::pattern::Net;
 use sample::record::Record;
+use sample::termination::Phase;
 use sample::{Compiler, Condition, Holds, Needs, NoFiles};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -216,12 +217,12 @@ pub(crate) fn time_spent(record: &Record) -> Spent {
     let mut times = known.map(|time| time.max(0) as u64);
     let total = (total.max(0) as u64).max(times.iter().sum());
     // The phase in which the request ended gets the remaining time.
-    times[match record.termination[1] {
-        b'R' => 0,
-        b'Q' | b'T' => 1,
-        b'C' => 2,
-        b'H' => 3,
-        _ => 4,
+    times[match record.termination.phase {
+        Phase::Request => 0,
+        Phase::Queue | Phase::Tarpit => 1,
+        Phase::Connect => 2,
+        Phase::Headers => 3,
+        Phase::Data | Phase::None => 4,
     }] += total - times.iter().sum::<u64>();
     let [client, queue, connect, server, transfer] = times;
     Spent { client, queue, connect, server, transfer, total }
@@ -240,6 +241,7 @@ fn tail_entry(record: &Record, spent: Spent, values: bool) -> Passed {
 pub(super) fn entry_without_target(record: &Record, spent: Spent) -> Passed {
     let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = if record.http { record.requested } else { record.accepted };
+    let letters = record.termination.letters_with(record.cookie_states);
     let state_length = if record.http { 4 } else { 2 };
     Passed {
         time: Timestamp::from_micros(since(started).as_micros() as u64),
@@ -250,7 +252,7 @@ pub(super) fn entry_without_target(record: &Record, spent: Spent) -> Passed {
         backend: record.backend.as_ref().map(ToString::to_string),
         server: record.server.as_ref().map(ToString::to_string),
         status: Some(record.status).filter(|status| *status != 0),
-        termination: String::from_utf8_lossy(&record.termination[..state_length]).into_owned(),
+        termination: String::from_utf8_lossy(&letters[..state_length]).into_owned(),
         spent,
         bytes_in: record.bytes_uploaded,
         bytes_out: record.bytes_read,
@@ -347,6 +349,7 @@ mod tests {
     use std::path::PathBuf;
 
     use haproxy_cfg::{Memory, Options};
+    use sample::termination::{Cause, Termination};
 
     use super::*;
     use crate::state::Process;
@@ -357,8 +360,8 @@ mod tests {
 
     fn generation() -> Arc<Generation> {
         let path = PathBuf::from("h.cfg");
-        let here = Memory::new().with(&path, CONFIG);
-        let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
+        let files = Memory::new().with(&path, CONFIG);
+        let config = haproxy_cfg::load(&[path], &Options::default(), &files).config.unwrap();
         Arc::new(Generation::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
     }
 
@@ -371,7 +374,7 @@ mod tests {
         record.request_line = Some(line.as_bytes().to_vec());
         (record.status, record.backend) = (status, Some("api".into()));
         (record.request, record.queue, record.connect, record.active) = (1, 0, 2, 5003);
-        record.termination = *b"sH--";
+        record.termination = Termination::new(Cause::ServerTimeout, Phase::Headers);
         txn
     }
 
@@ -381,7 +384,7 @@ mod tests {
         let tails = &generation.process.tails;
         let txn = ended(&generation, "GET /api/x?id=5 HTTP/1.1", 504);
         tails.publish(|| txn.plain_inputs(), time_spent(&txn.record));
-        let fits = Choice {
+        let matching = Choice {
             frontend: Some("www".into()),
             backend: Some("api".into()),
             status: Some("5xx".into()),
@@ -391,14 +394,14 @@ mod tests {
             condition: Some("METH_POST || METH_GET !{ path /b }".into()),
             ..Choice::default()
         };
-        let mut reader = tails.subscribe(fits.clone(), &generation).unwrap();
+        let mut reader = tails.subscribe(matching.clone(), &generation).unwrap();
         for other in [
-            Choice { status: Some("200-499".into()), ..fits.clone() },
-            Choice { slower_than_ms: Some(5003), ..fits.clone() },
-            Choice { path: Some("/b".into()), ..fits.clone() },
-            Choice { client: Some("192.0.2.0/24".into()), ..fits.clone() },
-            Choice { server: Some("a".into()), ..fits.clone() },
-            Choice { condition: Some("METH_POST".into()), ..fits.clone() },
+            Choice { status: Some("200-499".into()), ..matching.clone() },
+            Choice { slower_than_ms: Some(5003), ..matching.clone() },
+            Choice { path: Some("/b".into()), ..matching.clone() },
+            Choice { client: Some("192.0.2.0/24".into()), ..matching.clone() },
+            Choice { server: Some("a".into()), ..matching.clone() },
+            Choice { condition: Some("METH_POST".into()), ..matching.clone() },
         ] {
             let filter = Filter::new(other.clone(), &generation).unwrap();
             assert!(!filter.matches(&txn.plain_inputs(), 5003), "{other:?}");
@@ -423,7 +426,7 @@ mod tests {
             let output = refused(Choice { status: Some(text.into()), ..Choice::default() });
             assert!(output.contains("5xx"), "{output}");
         }
-        for (text, why) in [
+        for (text, reason) in [
             ("{ path_begg /a }", "unknown fetch method"),
             ("{ req.body -m found }", "bodies are not kept"),
             ("{ src,table_inc_gpc0(t) gt 0 }", "has side effects"),
@@ -431,7 +434,7 @@ mod tests {
             ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
         ] {
             let output = refused(Choice { condition: Some(text.into()), ..Choice::default() });
-            assert!(output.contains(why), "{output}");
+            assert!(output.contains(reason), "{output}");
         }
         let output = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
         assert_eq!(output, "there is no backend apy");

@@ -6,6 +6,7 @@ use inputs::Fixture;
 
 use crate::condition::Holds;
 use crate::inputs::Bytes;
+use crate::termination::{Cause, Phase, Termination};
 use crate::{Compiler, Files, Format, Inputs, Makes};
 
 /// Escapes unprintable bytes, as in `expressions.txt`.
@@ -71,7 +72,7 @@ fn log_lines_match_haproxy() {
     fixture.record.status = 200;
     fixture.record.bytes_read = 77;
     fixture.record.request = 0;
-    fixture.record.termination = *b"LR--";
+    fixture.record.termination = Termination::new(Cause::LocalResponse, Phase::Request);
     fixture.record.connections = [1, 1, 0, 0];
     fixture.record.request_line = Some(b"GET /a\"b{|}?x=1 HTTP/1.1".to_vec());
     let line = |fixture: &Fixture, format: &Format| rendered(format, &fixture.inputs());

@@ -11,6 +11,7 @@ use http::h1::{Body, Framing, write_chunk_size};
 use lua::{Datum, Kept, Run, Step};
 use proxy_io::clock::{self, Millis};
 use proxy_io::thread::current_number;
+use sample::termination::{Cause, Phase};
 use sample::variables::Variables;
 
 use super::host::{ScriptContext, Subject};
@@ -44,7 +45,6 @@ struct Filters {
     txn: Option<Box<Transaction>>,
     /// The variables of that copy when they were last merged into the stream.
     synced_variables: Variables,
-    /// Whether the response has started.
     response_started: bool,
 }
 
@@ -59,7 +59,6 @@ struct Filter {
     finished: bool,
 }
 
-/// The result of a filter's callback.
 #[derive(Debug, Default)]
 struct CallbackResult {
     /// The return value.
@@ -100,17 +99,17 @@ impl Filter {
         self.run.renew();
         let step = self.run.go(&mut context, &mut self.priv_value, args);
         result.wake_time = context.wake_time;
-        let why = match step {
-            Step::Wait(what, values) if what == "event" => {
+        let reason = match step {
+            Step::Wait(operation, values) if operation == "event" => {
                 let mut values = values.into_iter();
                 let mut next = || values.next().unwrap_or_default();
-                let (how, value) = (next(), next());
+                let (outcome, value) = (next(), next());
                 self.wants_data = [next().is_true(), next().is_true()];
                 if let (Datum::Text(sent), Datum::Text(left)) = (next(), next()) {
                     result.data = Some((sent, left));
                 }
                 result.value = value.int();
-                match how.text().as_deref() {
+                match outcome.text().as_deref() {
                     Some(b"fails") => value.text(),
                     Some(b"refuses") => {
                         let reply = Some(value).filter(|it| *it != Datum::Nil);
@@ -130,15 +129,15 @@ impl Filter {
             // The filter's class has declined this stream.
             Step::Done(values) if values.is_empty() => None,
             Step::Done(values) => values.get(1).and_then(Datum::text),
-            Step::Failed(why) => {
+            Step::Failed(reason) => {
                 self.finished = true;
-                Some(why.into_bytes())
+                Some(reason.into_bytes())
             }
             Step::Wait(..) | Step::Yield => Some(b"it has stopped".to_vec()),
         };
-        if let Some(why) = why {
-            let why = String::from_utf8_lossy(&why);
-            log_error(&generation, &format!("Lua filter '{}': {why}.", self.name));
+        if let Some(reason) = reason {
+            let reason = String::from_utf8_lossy(&reason);
+            log_error(&generation, &format!("Lua filter '{}': {reason}.", self.name));
             result.failed = true;
         } else {
             self.finished = true;
@@ -199,7 +198,8 @@ pub(crate) fn start_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result
 
 /// What the client gets when a filter refuses a message.
 fn refuse(txn: &mut Transaction, reply: Option<Datum>, response: bool) -> Abort {
-    txn.set_termination(if response { b"PH" } else { b"PR" });
+    let phase = if response { Phase::Headers } else { Phase::Request };
+    txn.set_termination(Cause::ProxyAbort, phase);
     match reply {
         Some(reply) => Abort::Respond(action::reply(txn, &reply)),
         None => txn.error(if response { 502 } else { 400 }),
@@ -269,7 +269,7 @@ pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> 
         && filter.run_filters(body.to_vec(), true).is_none()
     {
         let end = refuse(txn, filter.reply.take(), response);
-        txn.record_halt(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
+        txn.record_halt(if response { Halt::BadServer } else { Halt::BadClient }, Phase::Headers);
         return Err(end);
     }
     Ok(())
