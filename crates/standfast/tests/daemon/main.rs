@@ -21,6 +21,7 @@ mod proxy;
 mod reload;
 mod routes;
 mod secrets;
+mod separate_proxy;
 mod shortage;
 mod stage;
 mod unfit;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
         ("lifecycle", lifecycle::TESTS),
         ("machine", machine::TESTS),
         ("overrides", overrides::TESTS),
+        ("separate_proxy", separate_proxy::TESTS),
         ("reload", reload::TESTS),
         ("routes", routes::TESTS),
         ("secrets", secrets::TESTS),
