@@ -9,13 +9,13 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::ffi;
 
-/// Clients that wait to be accepted, as with the standard library.
+/// The listen backlog, the same as in the standard library.
 const BACKLOG: i32 = 128;
 
 /// Listens at an address that this machine does not have yet.
 ///
 /// # Errors
-/// Another program has the port.
+/// The port is in use.
 pub fn listen_ahead(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -31,18 +31,15 @@ pub fn listen_ahead(address: SocketAddr) -> io::Result<TcpListener> {
 /// Frees the port of a listening socket, also if other processes hold the socket.
 ///
 /// # Errors
-/// It does not listen.
+/// The socket is not listening.
 pub fn stop_listening(listener: impl AsFd) -> io::Result<()> {
     socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read)
 }
 
-/// Lets a socket listen that may have done so before.
+/// Listens on a socket that may have listened before.
 ///
-/// One that was destroyed from outside (`ss -K -a`) counts as shut down, and would pass that on to each connection that
-/// it accepts. The system forgets it only when a socket stops listening.
-///
-/// # Errors
-/// Those of listen(2).
+/// A socket that was destroyed externally (`ss -K -a`) is marked as shut down, and each accepted connection would
+/// inherit that mark. The kernel clears it only when the socket stops listening.
 pub fn listen_again(socket: &Socket, backlog: i32) -> io::Result<()> {
     if is_shut_down(socket) {
         socket.listen(backlog)?;
@@ -59,18 +56,12 @@ fn is_shut_down(socket: &Socket) -> bool {
 }
 
 /// Sets the size of the send buffer. With `CAP_NET_ADMIN` it may be beyond `net.core.wmem_max`.
-///
-/// # Errors
-/// It is no socket.
 pub fn set_send_buffer(socket: impl AsFd, bytes: usize) -> io::Result<()> {
     ffi::set_buffer(socket.as_fd(), libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, bytes)
 }
 
-/// Lets datagrams be fragmented on a path with a small MTU. Otherwise a router's "too big" becomes an error of a
-/// connected socket.
-///
-/// # Errors
-/// It is no socket of that family.
+/// Allows fragmentation of datagrams on a path with a small MTU. Otherwise a router's "Packet Too Big" becomes an error
+/// on a connected socket.
 pub fn allow_fragments(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
     let socket = socket.as_fd();
     if is_ipv6 {
@@ -81,7 +72,7 @@ pub fn allow_fragments(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
             libc::IPV6_PMTUDISC_DONT,
         )?;
     }
-    // A socket of IPv6 may lead to a mapped address.
+    // An IPv6 socket may be connected to an IPv4-mapped address.
     ffi::set_option(socket, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT)
 }
 
@@ -140,7 +131,7 @@ pub fn tcp_state(descriptor: i32, cookie: u64) -> Option<libc::tcp_info> {
     if cookie_of(descriptor).ok()? != cookie {
         return None;
     }
-    // SAFETY: it is made of integers.
+    // SAFETY: a struct of integers.
     let mut state: libc::tcp_info = unsafe { ffi::zeroed() };
     let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
     // SAFETY: both pointers are to live locals, `length` says how large `state` is.
@@ -159,9 +150,6 @@ pub fn tcp_state(descriptor: i32, cookie: u64) -> Option<libc::tcp_info> {
 
 /// Makes a listening socket keep the SYN packet of each connection (`TCP_SAVE_SYN`). `mode` 1 keeps it from the IP
 /// header on, 2 from the link-layer header on, and 0 not at all.
-///
-/// # Errors
-/// It is no TCP socket.
 pub fn save_syn(socket: impl AsFd, mode: u8) -> io::Result<()> {
     ffi::set_option(socket.as_fd(), libc::IPPROTO_TCP, libc::TCP_SAVE_SYN, libc::c_int::from(mode))
 }
@@ -189,9 +177,6 @@ pub fn saved_syn(descriptor: i32, cookie: u64) -> Option<Vec<u8>> {
 }
 
 /// How many bytes were written to a connection and have not been acknowledged yet.
-///
-/// # Errors
-/// It is no connection.
 pub fn unacknowledged(socket: impl AsFd) -> io::Result<u32> {
     let mut bytes: libc::c_int = 0;
     // SAFETY: this request writes one `int`, and the pointer is to a live local.

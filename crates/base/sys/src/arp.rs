@@ -11,7 +11,7 @@ use crate::ffi;
 pub use crate::mmsg::SendFailure;
 use crate::mmsg::{self, Address, Control, Outgoing};
 
-/// Size of the send buffer in bytes: some thousand frames.
+/// Size of the send buffer in bytes: several thousand frames.
 const SEND_BUFFER: usize = 8 << 20;
 
 /// An Ethernet frame to send.
@@ -35,7 +35,7 @@ impl FrameSocket {
     /// # Errors
     /// `PermissionDenied` without CAP_NET_RAW.
     pub fn open() -> io::Result<Self> {
-        // Protocol 0: not a single packet is received.
+        // With protocol 0 the socket receives nothing.
         let fd = ffi::socket(libc::AF_PACKET, libc::SOCK_RAW, 0)?;
         ffi::set_buffer(fd.as_fd(), libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, SEND_BUFFER)?;
         Ok(Self { fd })

@@ -13,16 +13,16 @@ use crate::ffi;
 use crate::mmsg::{self, Address, Control, Outgoing};
 pub use crate::mmsg::{Received, RecvBatch, SendFailure};
 
-/// Ports that packets come from.
+/// The range of source ports.
 const SOURCE_PORTS: RangeInclusive<u16> = 49152..=65535;
 /// Class selector 6, internetwork control.
 const TRAFFIC_CLASS: i32 = 0xc0;
 /// TC_PRIO_INTERACTIVE, the highest without privileges.
 const PRIORITY: i32 = 6;
-/// Size of the send buffer in bytes. Packets to a neighbour that is switched off stay in it for seconds, while the kernel
-/// asks for its hardware address: with the usual size a hundred of them would silence all other sessions.
+/// Size of the send buffer in bytes. Packets to a dead neighbour stay in it for seconds while the kernel resolves the
+/// hardware address: with the default size, a hundred of them would block all other sessions.
 const SEND_BUFFER: usize = 4 << 20;
-/// Size of the receive buffer in bytes. All sessions share it, and the usual size holds 256 packets at best.
+/// Size of the receive buffer in bytes. All sessions share it, and the default size holds 256 packets at best.
 const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Receives the packets of one port.
@@ -33,7 +33,7 @@ impl Receiver {
     /// Opens the socket for all addresses of the host.
     ///
     /// # Errors
-    /// `AddrInUse`: another program has the port.
+    /// `AddrInUse`: another program uses the port.
     pub fn open(family: Family, port: u16) -> io::Result<Self> {
         let fd = datagram_socket(family)?;
         let socket = fd.as_fd();
@@ -48,7 +48,7 @@ impl Receiver {
             }
         }
         ffi::set_buffer(socket, libc::SO_RCVBUFFORCE, libc::SO_RCVBUF, RECEIVE_BUFFER)?;
-        // Without it a packet counts as having come when it is read.
+        // Without timestamps, the arrival time of a packet is the time at which it is read.
         let _ = ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_TIMESTAMPNS, 1);
         ffi::bind(socket, &Address::socket(any(family, port), 0))?;
         Ok(Self(fd))
@@ -62,7 +62,7 @@ impl Receiver {
         batch.receive(self.0.as_fd())
     }
 
-    /// Lets packets leave from an address that no interface has.
+    /// Allows sending from a non-local address.
     ///
     /// # Errors
     /// IPv4 needs `CAP_NET_RAW` or `CAP_NET_ADMIN` for that.
@@ -93,11 +93,9 @@ pub struct Packet<'a> {
     pub ifindex: Option<u32>,
     /// Source address; unspecified: the kernel's choice.
     pub source: IpAddr,
-    /// Destination.
     pub destination: SocketAddr,
     /// TTL or hop limit.
     pub hop_limit: u8,
-    /// Payload.
     pub bytes: &'a [u8],
 }
 
@@ -195,7 +193,7 @@ mod tests {
         for (family, address) in
             [(Family::V4, IpAddr::from([127, 0, 0, 9])), (Family::V6, Ipv6Addr::LOCALHOST.into())]
         {
-            // Ports of the range that nobody listens on.
+            // Find a free port.
             let mut ports = 40_000..40_100;
             let (receiver, port) = ports
                 .find_map(|port| Some((Receiver::open(family, port).ok()?, port)))

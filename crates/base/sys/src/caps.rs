@@ -84,8 +84,8 @@ pub fn keep_only(kept: &[Capability]) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`keep_only`], for a process that starts scripts. The kernel gives nothing back to those of a user other than
-/// root, or under `no_new_privs`: there the other capabilities stay permitted, and are not in effect.
+/// As [`keep_only`], for a process that starts scripts. Scripts do not regain capabilities if this process is not root
+/// or has `no_new_privs`. In those cases the other capabilities stay permitted, but are not effective.
 ///
 /// # Errors
 /// Cannot fail for valid arguments.
@@ -104,8 +104,8 @@ fn mask(capabilities: &[Capability]) -> u64 {
     capabilities.iter().fold(0, |mask, capability| mask | 1 << *capability as u32)
 }
 
-/// Runs something that changes the user of this process from root, and keeps these capabilities; all others are
-/// lost. Call this before starting threads.
+/// Runs `change`, which switches this process from root to another user, and keeps only these capabilities. Call this
+/// before starting threads.
 ///
 /// # Errors
 /// Those of `change`.
@@ -113,17 +113,17 @@ pub fn keep_through(
     kept: &[Capability],
     change: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
-    // SAFETY: no pointers. The flag is that of this thread, until it executes another program.
+    // SAFETY: no pointers. The flag applies to this thread until it executes another program.
     check(unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) })?;
     change()?;
     keep_only(kept)
 }
 
-/// From now on no program gains privileges by its setuid bit or the capabilities of its file (`no_new_privs`). Applies
-/// to the calling thread and all that it starts later: call this before starting any.
+/// Sets `no_new_privs`: programs no longer gain privileges through setuid bits or file capabilities. Applies to the
+/// calling thread and all that it starts later: call this before starting any.
 ///
 /// # Errors
-/// A filter of system calls forbids it.
+/// A seccomp filter forbids it.
 pub fn gain_no_more() -> io::Result<()> {
     Ok(nix::sys::prctl::set_no_new_privs()?)
 }
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn what_is_given_up_is_gone() {
-        // A thread has capabilities of its own.
+        // Capabilities are per thread.
         thread::spawn(|| {
             let before = read().unwrap();
             keep_only(&[Capability::NetAdmin, Capability::SysResource]).unwrap();
@@ -182,7 +182,7 @@ mod tests {
             assert!(!has(Capability::NetRaw));
             let socket = crate::arp::FrameSocket::open();
             assert_eq!(socket.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-            // There is no way back.
+            // A dropped capability cannot be regained.
             let _ = keep_only(&[Capability::NetRaw, Capability::NetAdmin]);
             assert!(!has(Capability::NetRaw));
         })

@@ -20,7 +20,7 @@ pub const MAX_DESCRIPTORS: usize = 8;
 /// Connects to a unix socket, without waiting for a process that does not accept.
 ///
 /// # Errors
-/// Nobody listens, or too many wait already.
+/// No process listens, or its backlog is full.
 pub fn connect(path: &Path) -> io::Result<OwnedFd> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
@@ -37,14 +37,13 @@ pub struct Channel {
 /// What [`Channel::receive`] found.
 #[derive(Debug)]
 pub enum Incoming {
-    /// A message.
     Message {
         /// Its bytes, at least one.
         bytes: Vec<u8>,
         /// The received descriptors, closed at exec.
         descriptors: Vec<OwnedFd>,
     },
-    /// Nothing now.
+    /// No message is pending.
     Empty,
     /// The other end is closed and all messages are read.
     Closed,
@@ -88,10 +87,7 @@ impl Channel {
         Ok(Self { fd: self.fd.try_clone()? })
     }
 
-    /// The other end receives [`Incoming::Closed`] after what was sent.
-    ///
-    /// # Errors
-    /// The system's error.
+    /// Shuts down the sending side. The other end receives [`Incoming::Closed`] after the pending messages.
     pub fn hang_up(&self) -> io::Result<()> {
         Ok(shutdown(self.fd.as_raw_fd(), Shutdown::Write)?)
     }
@@ -128,7 +124,8 @@ impl Channel {
         self.take(false)
     }
 
-    /// The same for a process that may be at its limit: a message whose descriptors find no room comes without any.
+    /// Like [`Self::receive`], for a process that may be at its descriptor limit: if a message's descriptors do not all
+    /// fit, it is returned without any.
     ///
     /// # Errors
     /// See [`Self::receive`].
@@ -208,12 +205,12 @@ fn descriptors_of(message: &RecvMsg<'_, '_, ()>) -> io::Result<Vec<OwnedFd>> {
     Ok(descriptors)
 }
 
-/// Closes the descriptors that found room, of a message that had more. `control` was all zeros before it came.
+/// Closes the descriptors of a truncated control message. `control` must have been zeroed before `recvmsg`.
 fn close_some(control: &[u8]) {
     let Some((head, numbers)) = control.split_at_checked(size_of::<libc::cmsghdr>()) else {
         return;
     };
-    // SAFETY: a struct of integers, and as many bytes as it has.
+    // SAFETY: a struct of integers, and `head` has its size.
     let head = unsafe { head.as_ptr().cast::<libc::cmsghdr>().read_unaligned() };
     if (head.cmsg_level, head.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
         return;

@@ -52,10 +52,10 @@ pub fn used() -> Duration {
     clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }
 
-/// Whether something keeps the wall clock right (NTP, PTP), as far as the kernel was told.
+/// Whether the kernel considers the wall clock synchronised (by NTP or PTP).
 ///
 /// # Errors
-/// The kernel does not tell, as in some containers.
+/// `adjtimex` is not permitted, as in some containers.
 pub fn is_synchronised() -> io::Result<bool> {
     // SAFETY: a struct of integers.
     let mut state: libc::timex = unsafe { zeroed() };

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-/// It will end with a reset: what has not arrived is forgotten, and the port is free at once.
+/// Makes the close send a reset: undelivered data is discarded, and the port is free at once.
 pub fn by_reset(socket: &impl AsFd) {
     let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
 }
 
-/// It will end as usual, after all that was written.
+/// Makes the close graceful: all written data is delivered first.
 pub fn in_order(socket: &impl AsFd) {
     let _ = SockRef::from(socket).set_linger(None);
 }

@@ -1,4 +1,4 @@
-//! Password hashes that only the system's crypt(3) knows: bcrypt, yescrypt and others.
+//! Password hashes that only the system's crypt(3) supports: bcrypt, yescrypt and others.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 #[cfg(not(target_env = "musl"))]
@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 /// `char *crypt_r(const char *phrase, const char *setting, struct crypt_data *data)`
 type CryptR = unsafe extern "C" fn(*const c_char, *const c_char, *mut c_void) -> *mut c_char;
 
-/// `struct crypt_data` is smaller in all versions of libxcrypt and glibc.
+/// An upper bound for the size of `struct crypt_data` in all versions of libxcrypt and glibc.
 const DATA: usize = 256 << 10;
 
 /// The C library's own function. A static program cannot load libraries.
@@ -38,25 +38,24 @@ fn function() -> Option<CryptR> {
     })
 }
 
-/// Loads the library, which may be out of reach later.
+/// Loads the library now, because it may be inaccessible after a chroot.
 pub(crate) fn load() {
     let _ = function();
 }
 
-/// The hash of a password with the method and the salt of another hash. `None`: the system does not know
-/// that method.
+/// Hashes a password with the method and salt of the hash `setting`. `None`: the system does not support that method.
 pub fn crypt(password: &[u8], like: &str) -> Option<String> {
     let function = function()?;
     let (password, like) = (CString::new(password).ok()?, CString::new(like).ok()?);
     let mut data = vec![0_u64; DATA / 8];
-    // SAFETY: both texts end with a NUL, and `data` is as large as any version wants it, and zeroed.
+    // SAFETY: both strings are NUL-terminated, and `data` is zeroed and large enough for any version.
     let made = unsafe { function(password.as_ptr(), like.as_ptr(), data.as_mut_ptr().cast()) };
     if made.is_null() {
         return None;
     }
-    // SAFETY: it points to text in `data` that ends with a NUL.
+    // SAFETY: it points to a NUL-terminated string in `data`.
     let made = unsafe { CStr::from_ptr(made) }.to_str().ok()?;
-    // `*0` and `*1` stand for a failure.
+    // `*0` and `*1` indicate a failure.
     (!made.starts_with('*')).then(|| made.to_owned())
 }
 
@@ -66,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_system_knows_bcrypt() {
-        // A system without the library has nothing to say.
+        // The library may not be installed.
         if function().is_some() {
             let hash = "$2y$04$abcdefghijklmnopqrstuuyvPXIbu7xe6/CED2DzX8z6Si09MlzlW";
             assert_eq!(crypt(b"pw", hash).as_deref(), Some(hash));

@@ -19,7 +19,7 @@ use crate::signals::{Signal, Signals};
 /// In the daemon: the foreground process, and the one between the two forks.
 static LAUNCHERS: OnceLock<[u32; 2]> = OnceLock::new();
 
-/// Whether this process had that pid on its way into the background.
+/// Whether `pid` is one of the processes that forked this daemon.
 pub(crate) fn is_launcher(pid: u32) -> bool {
     LAUNCHERS.get().is_some_and(|pids| pids.contains(&pid))
 }
@@ -28,7 +28,8 @@ pub(crate) fn is_launcher(pid: u32) -> bool {
 #[derive(Debug)]
 #[must_use = "the foreground process waits for it"]
 pub struct Starting {
-    /// Without a report it stays open until the daemon has exited: by then that has said why, and has closed its ports.
+    /// Without a report the pipe stays open until the daemon exits, by when it has logged the reason and closed its
+    /// ports.
     pipe: ManuallyDrop<File>,
     silence: DevNull,
 }
@@ -110,8 +111,8 @@ pub fn daemonize() -> io::Result<Starting> {
     }
 }
 
-/// Sends the daemon the signals for a reload that this process has [put off](crate::signals::put_off): a fork does not
-/// take them along, and the files may have been read before their change.
+/// Forwards the reload signals that this process has [deferred](crate::signals::put_off) to the daemon. A fork does not
+/// inherit pending signals, and the files may have changed after they were read.
 fn pass_on_reloads(daemon: Pid) {
     let Ok(mut waiting) = Signals::block(&[Signal::Reload, Signal::DumpStats]) else { return };
     while let Ok(Some(received)) = waiting.read() {
@@ -126,8 +127,6 @@ fn pass_on_reloads(daemon: Pid) {
 pub struct DevNull(OwnedFd);
 
 impl DevNull {
-    /// Opens it.
-    ///
     /// # Errors
     /// It does not exist, or no descriptor is left.
     pub fn prepare() -> io::Result<Self> {

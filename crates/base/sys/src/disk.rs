@@ -4,13 +4,12 @@ use std::path::Path;
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 
-/// A disk with fewer bytes is full.
+/// A file system with fewer free bytes counts as full.
 const ROOM: u64 = 1 << 16;
 
-/// Whether nothing more can be written to a folder, because its file system has no room or no file left. What cannot
-/// be asked is not full.
+/// Whether the file system of a directory is out of space or inodes. `false` if it cannot be queried.
 pub fn is_full(folder: &Path) -> bool {
-    // File systems without limits say 0 for them.
+    // File systems without limits report 0.
     statvfs(folder).is_ok_and(|it| {
         let has_no_room = it.blocks() > 0 && it.blocks_free() * it.fragment_size() < ROOM;
         let has_no_file = it.files() > 0 && it.files_free() == 0;

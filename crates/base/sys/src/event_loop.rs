@@ -16,9 +16,9 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 
 use crate::clock::Clock;
 
-/// Room for events at first; it grows when more descriptors are ready at once.
+/// Initial capacity of the event buffer, which grows when more descriptors are ready at once.
 const FIRST_EVENTS: usize = 64;
-/// Nanoseconds by which the timer may be set too late.
+/// How late the timer may be set, in nanoseconds.
 const MOST_LATE: u64 = 100_000;
 const TOKEN_TIMER: u64 = u64::MAX;
 const TOKEN_WAKER: u64 = u64::MAX - 1;
@@ -52,7 +52,7 @@ pub struct Woken {
     pub now: u64,
     /// How long ago the deadline was; `None` if it has not passed.
     pub late: Option<Duration>,
-    /// A [`Waker`] called.
+    /// A [`Waker`] was used.
     pub waker: bool,
 }
 
@@ -148,13 +148,14 @@ impl EventLoop {
         }
         let count = loop {
             match self.epoll.wait(&mut self.events, timeout) {
-                // There may be more, and callers read all inputs before their timers. These are reported again.
+                // More may be ready, and callers read all inputs before their timers. The events so far are reported
+                // again.
                 Ok(count) if count == self.events.len() => {
                     self.events.resize(2 * count, EpollEvent::empty());
                     timeout = EpollTimeout::ZERO;
                 }
                 Ok(count) => break count,
-                // Also when a stopped process goes on: much may have arrived meanwhile.
+                // This also happens when a stopped process resumes, and input may have arrived meanwhile.
                 Err(Errno::EINTR) => timeout = EpollTimeout::ZERO,
                 Err(error) => return Err(error.into()),
             }
@@ -163,8 +164,8 @@ impl EventLoop {
         let mut waker = false;
         for event in &self.events[..count] {
             match event.data() {
-                // It need not be read: its deadline has passed, so a wait that sleeps has another one, and setting
-                // the timer clears the expiry.
+                // The timer need not be read: the next wait that sleeps has another deadline, and setting the timer
+                // clears the expiry.
                 TOKEN_TIMER => {}
                 TOKEN_WAKER => {
                     let _ = self.waker.0.read();
@@ -189,10 +190,10 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Sets the time that is left, not the deadline itself. libfaketime, with which people try what a wrong clock does,
-    /// moves absolute deadlines of every clock: the timer would be an hour late, or refused.
+    /// Sets a relative timeout, not the absolute deadline. libfaketime, which is used to test wrong clocks, shifts the
+    /// absolute deadlines of every clock: the timer would be an hour late, or rejected.
     fn set_timer(&self, deadline: u64) -> io::Result<()> {
-        // If the thread was held up after it read the clock, the timer is late by as much.
+        // If the thread is preempted after reading the clock, the timer is late by that time, so retry.
         for _ in 0..3 {
             let now = self.clock.now();
             // A time of zero would disarm the timer.
@@ -265,7 +266,7 @@ mod tests {
         timing.waker().wake();
         assert!(timing.wait(Some(far), &mut ready).unwrap().late.is_none());
         assert!(timing.wait(Some(near), &mut ready).unwrap().late.is_some());
-        // The old expiry leaves nothing behind.
+        // The old expiry must not affect the next wait.
         timing.waker().wake();
         let woken = timing.wait(Some(far), &mut ready).unwrap();
         assert!(woken.waker && woken.late.is_none());
@@ -326,7 +327,7 @@ mod tests {
         });
         assert!(timing.wait(None, &mut ready).unwrap().waker);
         thread.join().unwrap();
-        // Whatever the second call left is one wake-up at most.
+        // The second call leaves at most one more wake-up.
         timing.wait(Some(1), &mut ready).unwrap();
         assert!(!timing.wait(Some(1), &mut ready).unwrap().waker);
     }

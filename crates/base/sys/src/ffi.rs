@@ -25,7 +25,7 @@ pub(crate) fn check(result: c_int) -> io::Result<c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// The same for calls that return a size.
+/// Like [`check`], for calls that return a size.
 pub(crate) fn check_size(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
@@ -68,7 +68,7 @@ pub(crate) fn refuse_all_input(fd: BorrowedFd<'_>) -> io::Result<()> {
     attach_filter(fd, &mut [drop_all])
 }
 
-/// Gives a socket a classic BPF program.
+/// Attaches a classic BPF program to a socket.
 pub(crate) fn attach_filter(fd: BorrowedFd<'_>, code: &mut [libc::sock_filter]) -> io::Result<()> {
     let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };
     // SAFETY: `program` points to `len` live instructions; the kernel copies them during the call.
@@ -105,7 +105,7 @@ pub(crate) fn bind(fd: BorrowedFd<'_>, address: &crate::mmsg::Address) -> io::Re
     Ok(())
 }
 
-/// An `ioctl`'s argument about an interface.
+/// The `struct ifreq` for an `ioctl` on an interface.
 pub(crate) fn interface_request(name: &str) -> io::Result<libc::ifreq> {
     // SAFETY: a C struct of bytes and a union of integers, addresses and a pointer: zero is valid for all.
     let mut request: libc::ifreq = unsafe { zeroed() };

@@ -23,10 +23,10 @@ use crate::acl;
 const ATTEMPTS: usize = 100;
 /// Maximum number of links in a path, as in the kernel.
 const MOST_LINKS: usize = 40;
-/// Flags of `open` that take hold of whatever has a name, also of a link, and need no permission on it.
+/// Flags that open any directory entry, even a symbolic link, and need no permission on it.
 const HOLD: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
-/// What the PEM form of every private key contains.
+/// A marker that every PEM-encoded private key contains.
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
 
 static COUNTER: AtomicU32 = AtomicU32::new(0);
@@ -74,7 +74,7 @@ pub fn rewrite(path: &Path, contents: &[u8]) -> io::Result<()> {
     })
 }
 
-/// `fill` says who may use the new file, and writes it.
+/// `fill` sets the new file's permissions and writes its content.
 fn replace_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let (temporary, mut file) = create_beside(path)?;
     let result = fill(&mut file).and_then(|()| std::fs::rename(&temporary, path));
@@ -84,14 +84,15 @@ fn replace_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> 
     result
 }
 
-/// Replaces a file with a private key as a whole: a crash leaves the old one or the new one. The owner stays, and so
-/// do the mode and the access control list of a file that had a key. Any other is for its owner alone: its mode was not
-/// chosen for a secret. An administrator's link goes on leading there.
+/// Atomically replaces a file with one that contains a private key: a crash leaves the old or the new file. The owner
+/// is preserved. The mode and ACL are preserved only if the old file had a key, because otherwise they were not chosen
+/// for a secret: then only the owner has access. An administrator's symbolic links are followed.
 ///
-/// Who may not give a file to root or its group keeps it: root can read it anyway. With another group it is for its owner alone.
+/// If this process may not assign the file to root or its group, it stays the owner, since root can read the file
+/// anyway. If the group changes, only the owner has access.
 ///
 /// # Errors
-/// The system's error; `PermissionDenied` if another user's link leads to a folder that is not that user's.
+/// The system's error; `PermissionDenied` if another user's link points into a directory that this user does not own.
 pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
     let (folder, name) = locate(path)?;
     let mut beside = OsString::from(".");
@@ -121,7 +122,7 @@ pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
     let remove = || {
         let _ = unlinkat(&folder, &*beside, UnlinkatFlags::NoRemoveDir);
     };
-    // Of an attempt that a crash has cut short.
+    // A crashed attempt may have left the temporary file.
     remove();
     write().inspect_err(|_| remove())
 }
@@ -175,8 +176,8 @@ pub fn check_room<'a>(
     result
 }
 
-/// The folder that a path leads to, and the name in it. Each step starts from an open folder, so that nobody can
-/// exchange what has been examined.
+/// Resolves a path to its directory and file name. Each step starts from an open directory, so that a component cannot
+/// be swapped after it was checked.
 fn locate(path: &Path) -> io::Result<(File, OsString)> {
     let steps = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
     let mut folder =
@@ -184,7 +185,7 @@ fn locate(path: &Path) -> io::Result<(File, OsString)> {
     let (mut ahead, mut makers) = (steps(path), Vec::new());
     while let Some(name) = ahead.pop() {
         let hold = |flags| openat(&folder, &*name, flags, Mode::empty()).map(File::from);
-        // Only who asks for a folder has an automounter mount it.
+        // An automounter mounts a directory only if it is opened with `O_DIRECTORY`.
         let found = hold(HOLD | OFlag::O_DIRECTORY).or_else(|_| hold(HOLD));
         let link = found.as_ref().ok().and_then(|it| Some((readlinkat(it, "").ok()?, it)));
         match link {
@@ -209,11 +210,11 @@ fn locate(path: &Path) -> io::Result<(File, OsString)> {
     Err(io::ErrorKind::InvalidInput.into())
 }
 
-/// Gives the file of a unix socket what is named of mode, owner and group. Who owns its folder may have put a link in
-/// its place. The mode is set even if the system refuses the owner.
+/// Sets the given mode, owner and group of a unix socket's file. The owner of its directory may have replaced it with a
+/// link. The mode is set even if changing the owner fails.
 ///
 /// # Errors
-/// The system's error; `InvalidInput` if it is no socket.
+/// The system's error; `InvalidInput` if it is not a socket.
 pub fn set_socket_access(
     path: &Path,
     mode: Option<u32>,
@@ -232,7 +233,7 @@ pub fn set_socket_access(
         (uid, gid) => fchownat(&file, "", uid, gid, AtFlags::AT_EMPTY_PATH),
     };
     if let Some(mode) = mode {
-        // `fchmod` refuses such a descriptor. Without /proc there is only the path.
+        // `fchmod` rejects an `O_PATH` descriptor. Without /proc, fall back to the path.
         let held = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         let place = if held.exists() { &held } else { path };
         std::fs::set_permissions(place, Permissions::from_mode(mode))?;
@@ -240,10 +241,7 @@ pub fn set_socket_access(
     Ok(owned?)
 }
 
-/// Creates a directory with this mode, whatever our umask. What has its name already stays as it is.
-///
-/// # Errors
-/// The system's error.
+/// Creates a directory with this mode, regardless of the umask. An existing entry is left unchanged.
 pub fn make_directory(path: &Path, mode: u32) -> io::Result<()> {
     match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
@@ -255,9 +253,6 @@ pub fn make_directory(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// Creates the missing directories above a file, each with this mode.
-///
-/// # Errors
-/// The system's error.
 pub fn make_parents(file: &Path, mode: u32) -> io::Result<()> {
     match file.parent().filter(|it| !it.as_os_str().is_empty() && !it.exists()) {
         Some(directory) => {
@@ -268,10 +263,7 @@ pub fn make_parents(file: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Creates a directory that is missing, so that all users reach the sockets in it, whatever our umask.
-///
-/// # Errors
-/// The system's error.
+/// Creates a missing directory so that all users can reach the sockets in it, regardless of the umask.
 pub fn make_public_directory(path: &Path) -> io::Result<()> {
     if path.exists() {
         return Ok(());
@@ -295,11 +287,11 @@ pub fn append(path: &Path, mode: u32) -> io::Result<File> {
     append_with(path, mode, 0)
 }
 
-/// The flag of `open` by which each write waits for the disk. It takes the place of `fsync`, for which the kernel ends
-/// a process whose unit has `SystemCallFilter=~@sync`, as HAProxy's own unit proposes.
+/// The flag of `open` that makes each write synchronous. It replaces `fsync`, for which the kernel kills a process
+/// whose unit has `SystemCallFilter=~@sync`, as HAProxy's own unit suggests.
 const WRITE_THROUGH: i32 = OFlag::O_DSYNC.bits();
 
-/// As [`append`], and what is written outlasts a power failure.
+/// As [`append`], but written data survives a power failure.
 ///
 /// # Errors
 /// As [`append`].
@@ -318,11 +310,8 @@ fn append_with(path: &Path, mode: u32, more: i32) -> io::Result<File> {
     }
 }
 
-/// Creates an empty file for writing. A link, FIFO or file in its place is replaced, so that neither its owner nor its
-/// mode stays. A file that cannot be removed, such as a mounted one, is emptied.
-///
-/// # Errors
-/// The system's error.
+/// Creates an empty file for writing. An existing link, FIFO or file is replaced, so that neither its owner nor its
+/// mode is kept. A file that cannot be removed, such as a mounted one, is truncated.
 pub fn create(path: &Path) -> io::Result<File> {
     if path.symlink_metadata().is_ok_and(|it| it.is_symlink() || it.file_type().is_fifo()) {
         std::fs::remove_file(path)?;
@@ -334,8 +323,8 @@ pub fn create(path: &Path) -> io::Result<File> {
     options.custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)
 }
 
-/// Opens a regular file for reading. Links are followed: the path is one that the administrator chose. It does not
-/// wait, as [`File::open`] does with a FIFO until somebody writes to it.
+/// Opens a regular file for reading. Links are followed, because the administrator chose the path. Unlike
+/// [`File::open`], it does not block on a FIFO without a writer.
 ///
 /// # Errors
 /// The system's error; `InvalidInput` if it is not a regular file.
@@ -365,8 +354,8 @@ pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     Ok(textfile::decode(&read(path)?)?)
 }
 
-/// The text of a file that people edit, such as `/etc/hosts`; empty if it cannot be read. Bytes that are no UTF-8 are
-/// replaced: one comment in Latin-1 must not hide all other lines.
+/// The text of a file that people edit, such as `/etc/hosts`; empty if it cannot be read. Bytes that are not valid
+/// UTF-8 are replaced: one comment in Latin-1 must not hide all other lines.
 pub fn text_or_empty(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&read(path.as_ref()).unwrap_or_default()).into_owned()
 }
@@ -436,7 +425,7 @@ mod tests {
         assert_eq!(metadata.permissions().mode() & 0o7777, 0o600);
     }
 
-    /// `setfacl -m u:ID:r` on a file that is its owner's alone. By the mode, the group could read it now.
+    /// The ACL is that of `setfacl -m u:ID:r` on a private file. Copying only the mode would let the group read it.
     #[test]
     fn an_access_control_list_stays() {
         let directory = tempfile::tempdir().unwrap();

@@ -3,9 +3,9 @@
 //! The kernel's figures do not serve that purpose: they stay high after memory is freed, and reading them takes a
 //! system call. Until [`start_counting`], each call costs one predictable branch.
 //!
-//! The kernel's limits also cover what no count can know: gaps between allocations, thread stacks and C libraries. So
-//! there is a reserve beyond the count. Under an rlimit it is held, and freed for an allocation that would abort the
-//! process. A cgroup kills without such a warning, so there the resident size is checked as the heap grows.
+//! The kernel's limits also cover what the counter cannot see: fragmentation, thread stacks and C libraries. So there
+//! is a reserve in addition. Under an rlimit it is preallocated, and freed for an allocation that would otherwise abort
+//! the process. A cgroup kills without such a warning, so there the resident size is checked as the heap grows.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -20,7 +20,7 @@ use crate::memory_limits::{Limits, has_rlimit};
 
 /// What malloc adds to an allocation on average, for its header and alignment.
 const OVERHEAD: isize = 16;
-/// The largest change that a thread keeps to itself after [`count_in_batches`].
+/// The largest change that a thread accumulates locally after [`count_in_batches`].
 const BATCH: isize = 128 << 10;
 /// The resident size is checked each time that threads have gained this many bytes.
 const CHECK_INTERVAL: isize = 1 << 20;
@@ -51,7 +51,8 @@ thread_local! {
 #[derive(Clone, Copy, Debug)]
 pub struct Counting;
 
-// SAFETY: every call is passed to `System` unchanged, and neither counting nor tending the reserve allocates or unwinds.
+// SAFETY: every call is passed to `System` unchanged, and neither counting nor managing the reserve allocates or
+// unwinds.
 unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

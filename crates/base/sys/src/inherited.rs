@@ -29,7 +29,7 @@ pub fn take(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
-/// Undoes [`take`]: it stays open, and can be taken again.
+/// Undoes [`take`]: the descriptor stays open, and can be taken again.
 pub fn put_back(taken: OwnedFd) {
     if fcntl(&taken, FcntlArg::F_SETFD(FdFlag::empty())).is_ok() {
         let _ = taken.into_raw_fd();
@@ -48,9 +48,9 @@ mod tests {
         assert_eq!(take(own.as_raw_fd()).unwrap_err().kind(), io::ErrorKind::NotFound);
         assert_eq!(take(999_999).unwrap_err().kind(), io::ErrorKind::NotFound);
         assert_eq!(take(0).unwrap_err().kind(), io::ErrorKind::InvalidInput);
-        // As if inherited: given up by its owner and not close-on-exec.
+        // Simulate an inherited descriptor: it has no owner and is not close-on-exec.
         let number = own.into_raw_fd();
-        // SAFETY: we have just given it up.
+        // SAFETY: the descriptor is open and has no owner.
         let borrowed = unsafe { BorrowedFd::borrow_raw(number) };
         fcntl(borrowed, FcntlArg::F_SETFD(FdFlag::empty())).unwrap();
         let taken = take(number).unwrap();

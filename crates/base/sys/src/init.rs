@@ -10,36 +10,36 @@ use nix::unistd::{Uid, geteuid, seteuid};
 
 use crate::ffi::{check, zeroed};
 
-/// The first process has stayed behind for this one.
+/// This process is the child of our own PID 1.
 static HAS_FIRST: AtomicBool = AtomicBool::new(false);
 
-/// Whether a pid is that of this process, of one that has moved it into the background, or of the first one, which stands
-/// for it. In a container each start gets much the same numbers, so that a pid file of an earlier one names them.
+/// Whether a pid belongs to this process, to one that daemonised it, or to our own PID 1. A container assigns nearly
+/// the same pids at each start, so a stale pid file may name one of them.
 pub fn is_own(pid: u32) -> bool {
     pid == std::process::id()
         || crate::daemon::is_launcher(pid)
         || pid == 1 && HAS_FIRST.load(Ordering::Relaxed)
 }
 
-/// Where this is the first process of a container (PID 1), the program goes on in a child. The first process
-/// passes signals on to it, reaps what scripts leave behind, and ends with it. Elsewhere nothing happens.
+/// If this is PID 1 of a container, forks and returns only in the child. PID 1 then forwards signals to the child,
+/// reaps orphans of scripts, and exits with the child. Otherwise does nothing.
 ///
 /// Call it before there are threads.
 ///
 /// # Errors
-/// When no process can be made.
+/// The fork failed.
 pub fn stay_behind_if_first() -> io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());
     }
-    // SAFETY: a set of bits, for which null is a value.
+    // SAFETY: bit sets, for which zero is valid.
     let (mut all, mut before): (libc::sigset_t, libc::sigset_t) = unsafe { (zeroed(), zeroed()) };
     // SAFETY: pointers to live locals.
     unsafe {
         libc::sigfillset(&raw mut all);
         check(libc::sigprocmask(libc::SIG_BLOCK, &raw const all, &raw mut before))?;
     }
-    // SAFETY: there is one thread only, so that the child has everything that it needs.
+    // SAFETY: there is only one thread, so the child's state is consistent.
     let child = unsafe { check(libc::fork())? };
     if child == 0 {
         HAS_FIRST.store(true, Ordering::Relaxed);
@@ -50,7 +50,7 @@ pub fn stay_behind_if_first() -> io::Result<()> {
         return Ok(());
     }
     loop {
-        // SAFETY: a pointer to a live local; nobody asks for details.
+        // SAFETY: a pointer to a live local; no siginfo is requested.
         let signal = unsafe { libc::sigwaitinfo(&raw const all, std::ptr::null_mut()) };
         if signal == libc::SIGCHLD {
             if let Some(status) = reap(child) {
@@ -63,10 +63,10 @@ pub fn stay_behind_if_first() -> io::Result<()> {
     }
 }
 
-/// Root without CAP_KILL reaches only its own processes: for one that has become another user, it is that user
-/// for a moment.
+/// Without CAP_KILL, root can signal only its own processes. If the child has changed its user, this switches to that
+/// user for the call.
 fn pass_on(signal: libc::c_int, child: libc::pid_t) {
-    // SAFETY: no pointers. The child is not reaped yet, so that its number is its own.
+    // SAFETY: no pointers. The child is not reaped yet, so its pid cannot have been reused.
     let send = || check(unsafe { libc::kill(child, signal) });
     let own = geteuid();
     if send().is_err()
@@ -78,7 +78,7 @@ fn pass_on(signal: libc::c_int, child: libc::pid_t) {
     }
 }
 
-/// Reaps all that have ended. Returns the status of `child` if it is among them.
+/// Reaps all exited children. Returns the status of `child` if it is among them.
 fn reap(child: libc::pid_t) -> Option<ExitStatus> {
     let mut ended = None;
     loop {

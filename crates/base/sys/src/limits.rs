@@ -27,7 +27,7 @@ pub(crate) struct Remembered {
     limits: [Option<(u64, u64)>; RESOURCES.len()],
     nice: c_int,
     affinity: libc::cpu_set_t,
-    /// The kernel spares us when it ends processes for want of memory (`OOMScoreAdjust=`).
+    /// The OOM killer avoids this process (`OOMScoreAdjust=`).
     pub(crate) is_spared: bool,
 }
 
@@ -59,7 +59,7 @@ impl Remembered {
         i8::try_from(self.nice).unwrap_or(0)
     }
 
-    /// Gives the calling thread these processors again.
+    /// Restores the CPU affinity of the calling thread.
     pub(crate) fn restore_affinity(&self) -> io::Result<()> {
         let size = size_of::<libc::cpu_set_t>();
         // SAFETY: pointer and size describe a live value.
@@ -75,8 +75,8 @@ impl Remembered {
         }
     }
 
-    /// Restores them in a new process before it executes its program: only async-signal-safe calls.
-    /// This is best effort: without CAP_SYS_RESOURCE a hard limit cannot be raised again.
+    /// Restores the limits and scheduling in a new process before it executes its program: only async-signal-safe
+    /// calls. This is best effort: without CAP_SYS_RESOURCE a hard limit cannot be raised again.
     pub(crate) fn restore(&self) {
         // SAFETY: a struct of integers; priority 0 is SCHED_OTHER's.
         let other: libc::sched_param = unsafe { zeroed() };
@@ -85,7 +85,7 @@ impl Remembered {
             libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const other);
             libc::setpriority(libc::PRIO_PROCESS, 0, self.nice);
         }
-        // The kernel keeps what was asked for: the program would not get processors that its cpuset gains.
+        // Only if we changed it: with an explicit affinity, the program would not get processors that its cpuset gains.
         if crate::sched::has_set_affinity() {
             let _ = self.restore_affinity();
         }
@@ -116,9 +116,9 @@ pub fn raise_descriptors(wanted: u64) -> io::Result<u64> {
     Ok(getrlimit(Resource::RLIMIT_NOFILE)?.0)
 }
 
-/// Has the kernel make room for so many descriptors; to be called before there are threads. Later, whoever opens
-/// number 64, 128, 256, … sleeps for some hundredths of a second, until no other thread can be reading the old table.
-/// Beyond the limit nothing happens.
+/// Makes the kernel grow the descriptor table to `count`; call this before starting threads. Afterwards, opening
+/// descriptor 64, 128, 256, … sleeps for tens of milliseconds, until no other thread can be reading the old table. Does
+/// nothing if `count` exceeds the limit.
 pub fn reserve_descriptors(any: impl AsFd, count: u16) {
     if let Ok(last) = fcntl(any, FcntlArg::F_DUPFD_CLOEXEC(c_int::from(count) - 1)) {
         let _ = nix::unistd::close(last);
@@ -137,7 +137,7 @@ pub fn allow_core_dumps() -> io::Result<()> {
     Ok(())
 }
 
-/// The same also for a process that has changed its user, which the kernel keeps from dumping its memory.
+/// Like [`allow_core_dumps`], also for a process that has changed its user, which the kernel makes non-dumpable.
 ///
 /// # Errors
 /// Cannot fail for valid arguments.

@@ -178,7 +178,7 @@ fn forwarded(
     Some(frame)
 }
 
-/// How far a probe has come.
+/// How far a probe got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
     /// A [`frame`] has arrived on the interface.
@@ -192,7 +192,6 @@ pub enum Stage {
 pub struct Arrival {
     /// The incoming interface. [`Stage::Link`] is also reported for the devices below a bridge, bond or VLAN.
     pub ifindex: u32,
-    /// The family of the frame.
     pub family: Family,
     /// What the sender passed as `token`.
     pub token: u64,
@@ -221,7 +220,7 @@ impl Receiver {
             instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, k, 0, 0)
         };
         let equals = |k, jt, jf| instruction(libc::BPF_JMP | libc::BPF_JEQ, k, jt, jf);
-        // It compares the first word of the source address.
+        // The filter compares the first word of the source address.
         let mut filter = [
             word_at(12),
             equals(DUMMY_V4.to_bits(), 2, 0),

@@ -17,18 +17,18 @@ const ETH_FLAG_LRO: u32 = 1 << 15;
 const STATUS: u16 = 1;
 const LINK: u16 = 4;
 
-/// How a driver is asked.
+/// How to query a driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// The registers of the chip.
     Mii,
     /// `ethtool`
     Ethtool,
-    /// The flags of the interface: what the kernel itself knows.
+    /// The interface flags, as the kernel has them.
     Flags,
 }
 
-/// Whether an interface has a link. The preferred method comes first; what a driver does not support is passed over.
+/// Whether an interface has a link. The preferred method is tried first; unsupported methods are skipped.
 ///
 /// # Errors
 /// `NotFound`/ENODEV: there is no such interface.
@@ -77,7 +77,7 @@ fn mii(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
     let mut request = ffi::interface_request(name)?;
     ask(socket, SIOCGMIIPHY, &mut request)?;
     let data = (&raw mut request.ifr_ifru).cast::<Mii>();
-    // The register keeps a loss until it is read: the second value is the present one.
+    // The register latches a link loss until it is read, so the second value is the current one.
     for _ in 0..2 {
         // SAFETY: the union is larger than `Mii`, aligned for pointers, and any integers are valid in both.
         unsafe { (*data).register = STATUS };
@@ -88,7 +88,7 @@ fn mii(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
 }
 
 fn ethtool(socket: BorrowedFd<'_>, name: &str, command: u32) -> io::Result<u32> {
-    // `struct ethtool_value`: the command, and the answer.
+    // `struct ethtool_value`: the command and its result.
     let mut value = [command, 0];
     let mut request = ffi::interface_request(name)?;
     request.ifr_ifru.ifru_data = (&raw mut value).cast();

@@ -1,4 +1,4 @@
-//! The multicast groups that interfaces have joined. A socket is no reliable source: it keeps a membership that its
+//! The multicast groups that interfaces have joined. A socket is not a reliable source: it keeps a membership that its
 //! interface has lost.
 
 use std::collections::HashSet;
@@ -26,7 +26,7 @@ fn of_ipv4(text: &str) -> impl Iterator<Item = (u32, IpAddr)> {
     })
 }
 
-/// Index, name, group.
+/// A line has the fields index, name and group.
 fn of_ipv6(line: &str) -> Option<(u32, IpAddr)> {
     let mut words = line.split_ascii_whitespace();
     let index = words.next()?.parse().ok()?;

@@ -17,7 +17,7 @@ const STEP: libc::c_int = 32 << 20;
 const ORDINARY_STEP: libc::c_int = 128 << 10;
 
 /// While this exists the main thread's heap grows in large steps with huge pages, which saves
-/// thousands of page faults. [`give_back`] returns the unused rest.
+/// thousands of page faults. [`give_back`] returns the unused remainder.
 #[derive(Debug)]
 pub struct LargeSteps {
     /// The addresses for which huge pages were requested.
@@ -42,7 +42,7 @@ impl Drop for LargeSteps {
         #[cfg(target_env = "gnu")]
         {
             set_step(ORDINARY_STEP);
-            // Otherwise the kernel fills what is given back again, 2 MB for each byte that is in use.
+            // Otherwise the kernel refills the returned memory, 2 MB for each byte that is in use.
             advise(&self.huge, libc::MADV_NOHUGEPAGE);
         }
     }
@@ -64,7 +64,7 @@ fn take_large_step() -> std::ops::Range<usize> {
     step
 }
 
-/// Says which size of pages is wanted for these addresses.
+/// Requests a page size for these addresses.
 #[cfg(target_env = "gnu")]
 fn advise(addresses: &std::ops::Range<usize>, size: libc::c_int) {
     let start = std::ptr::with_exposed_provenance_mut(addresses.start);
@@ -89,8 +89,8 @@ fn set_step(bytes: libc::c_int) {
     }
 }
 
-/// Small pieces of memory that are freed join their neighbours at once. The event loop aligns what it keeps for each
-/// connection, and the pieces that this leaves over would stay unused.
+/// Disables glibc's fastbins, so that small freed chunks are coalesced at once. The event loop aligns its
+/// per-connection state, and the fragments that this leaves would stay unused.
 pub fn join_freed_pieces() {
     #[cfg(target_env = "gnu")]
     // SAFETY: no pointers; glibc takes its own locks.
@@ -99,9 +99,9 @@ pub fn join_freed_pieces() {
     }
 }
 
-/// Up to so many threads have a heap each. By default there are eight heaps for a processor, and a real-time thread
-/// that shares its own waits for whoever has lost the processor in the middle of an allocation.
-/// [`fit_address_space`] takes precedence.
+/// Gives up to `threads` threads a heap each. By default there are eight heaps per processor, and a real-time thread
+/// that shares its heap must wait for any thread that was preempted during an allocation. [`fit_address_space`] takes
+/// precedence.
 pub fn separate_heaps(threads: u8) {
     set_heaps(threads.min(heaps_within_limit().unwrap_or(u8::MAX)));
 }

@@ -30,12 +30,9 @@ pub enum Source {
     Data,
 }
 
-/// One limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// What imposes it.
     pub source: Source,
-    /// Its size.
     pub bytes: u64,
 }
 
@@ -118,13 +115,13 @@ pub fn shared_room() -> Option<(Limit, u64)> {
     cgroups(read_text).into_iter().map(room).min_by_key(|(_, room)| *room)
 }
 
-/// Makes this process the first one that the kernel kills for want of memory. Otherwise it picks the largest one.
+/// Makes this process the OOM killer's first choice. Otherwise it picks the largest process.
 pub fn give_way() {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }
 
-/// Like [`give_way`], and allocations beyond `room` more bytes fail, which aborts this process without a core dump. That
-/// keeps the OOM killer away, which with `memory.oom.group` would kill the whole cgroup.
+/// Like [`give_way`], and makes allocations beyond `room` more bytes fail, which aborts this process without a core
+/// dump. That avoids the OOM killer, which with `memory.oom.group` would kill the whole cgroup.
 ///
 /// # Errors
 /// `/proc` is not mounted.

@@ -192,7 +192,7 @@ pub(crate) fn send_all(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> Vec<Sen
     let mut next = 0;
     while next < messages.len() {
         let end = messages.len().min(next + CHUNK);
-        // Flags hold for a whole call.
+        // Flags apply to a whole call.
         let flags = messages[next].flags;
         let alike = messages[next..end].iter().take_while(|it| it.flags == flags).count();
         match send_chunk(fd, &messages[next..next + alike], flags) {
@@ -229,7 +229,7 @@ fn send_chunk(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>], flags: c_int) -> io
         .zip(&mut parts)
         .map(|(message, part)| {
             let (name, name_length) = message.to.raw();
-            // SAFETY: a struct of integers and pointers, for which null is a value.
+            // SAFETY: a struct of integers and pointers, for which null is valid.
             let mut header: libc::mmsghdr = unsafe { zeroed() };
             header.msg_hdr.msg_name = name.cast_mut().cast();
             header.msg_hdr.msg_namelen = name_length;
@@ -267,7 +267,7 @@ pub struct Received<'a> {
     pub ifindex: u32,
     /// The hop limit. (Raw IPv4: read the TTL in the header.)
     pub hop_limit: Option<u8>,
-    /// When the kernel took it, by the wall clock, if the socket tells.
+    /// The kernel's receive timestamp (wall clock), if enabled on the socket.
     pub stamp: Option<Duration>,
     /// The bytes: of a raw IPv4 socket the whole packet, of others the payload after the headers.
     pub bytes: &'a [u8],
@@ -398,7 +398,7 @@ impl RecvBatch {
             .zip(&mut self.names)
             .zip(&mut self.controls)
             .map(|((part, name), control)| {
-                // SAFETY: a struct of integers and pointers, for which null is a value.
+                // SAFETY: a struct of integers and pointers, for which null is valid.
                 let mut header: libc::mmsghdr = unsafe { zeroed() };
                 header.msg_hdr.msg_name = name.0.as_mut_ptr().cast();
                 header.msg_hdr.msg_namelen = name.0.len() as libc::socklen_t;

@@ -57,7 +57,7 @@ pub fn within<T>(name: Option<&str>, what: impl FnOnce() -> io::Result<T>) -> io
     done
 }
 
-/// What tells a namespace from another one that had its name, as long as both exist. `None`: there is none.
+/// An id that distinguishes namespaces that had the same name, as long as both exist. `None`: no such namespace.
 pub fn identity(name: &str) -> Option<u64> {
     Some(path(name).ok()?.metadata().ok()?.ino())
 }

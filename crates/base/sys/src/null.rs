@@ -7,14 +7,14 @@ use std::sync::OnceLock;
 
 const PATH: &str = "/dev/null";
 
-/// The one from before the change.
+/// The file as opened before the chroot.
 static KEPT: OnceLock<File> = OnceLock::new();
 
 fn open_file() -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(PATH)
 }
 
-/// Opens it for reading and writing.
+/// Opens `/dev/null` for reading and writing.
 ///
 /// # Errors
 /// Out of descriptors, or the file is missing and was not kept open before.
@@ -26,7 +26,7 @@ pub fn open() -> io::Result<OwnedFd> {
     Ok(file?.into())
 }
 
-/// Keeps it for the time when its path leads nowhere.
+/// Opens it now, for use after a chroot.
 pub(crate) fn keep() {
     if KEPT.get().is_none()
         && let Ok(file) = open_file()

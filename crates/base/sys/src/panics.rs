@@ -14,11 +14,11 @@ thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Does work whose panic is only an error. It must leave nothing half changed: reading a
-/// configuration is such work. Threads that it starts are not covered.
+/// Runs `work` and converts a panic into an error. The work must leave no state half changed, which is true of reading
+/// a configuration. Threads that it starts are not covered.
 ///
 /// # Errors
-/// It panicked. The sentence lacks the panic's message, which may quote a secret.
+/// The work panicked. The error omits the panic's message, which may quote a secret.
 pub fn contained<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let before = IS_CONTAINED.replace(true);
     let done = catch_unwind(AssertUnwindSafe(work));
@@ -32,7 +32,7 @@ pub fn end_the_process() {
     end_the_process_unless(|| false);
 }
 
-/// The same, but a panic is only logged if `is_alone` returns true, because the failed part can end
+/// Like [`end_the_process`], but a panic is only logged if `is_isolated` returns true, because the failed part can end
 /// on its own: for example the connection of one client, which must not affect others.
 pub fn end_the_process_unless(is_alone: fn() -> bool) {
     std::panic::set_hook(Box::new(move |panic| {

@@ -37,7 +37,6 @@ pub enum PidFileError {
     /// The path is a link, a directory or another special file.
     #[error("it is not a regular file")]
     NotAFile,
-    /// The system's error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -47,7 +46,7 @@ fn holder(pid: Option<u32>) -> String {
 }
 
 impl PidFileError {
-    /// Whether the disk is full or read-only, which is no reason not to work.
+    /// Whether the disk is full or read-only, which should not prevent a start.
     pub fn is_of_disk(&self) -> bool {
         matches!(self, Self::Io(error) if is_of_disk(error))
     }
@@ -84,7 +83,7 @@ impl PidFile {
             if let Some(other) = written.filter(|other| *other != pid && is_keepalived(*other)) {
                 return Err(PidFileError::Running(Some(other)));
             }
-            // A reader's lock stays with the old file. If that cannot be removed, the pid in it has to do.
+            // A read lock stays with the old file, so replace it. If it cannot be removed, rely on the pid alone.
             if !has_lock && std::fs::remove_file(&path).is_ok() {
                 continue;
             }
@@ -120,7 +119,7 @@ impl PidFile {
         self.missing.is_none_or(|pid| self.set(pid).is_ok())
     }
 
-    /// Shows to [`is_ending`] that the file will soon be free: from now on only its first byte is locked.
+    /// Signals to [`is_ending`] that the file will soon be free: from now on only its first byte is locked.
     pub fn announce_end(&self) {
         // If this fails, the next daemon does not wait.
         let _ = fcntl(&self.file, FcntlArg::F_OFD_SETLK(&range(libc::F_UNLCK, 1)));
@@ -133,7 +132,6 @@ impl PidFile {
         let _ = self.file.set_len(0);
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -154,8 +152,8 @@ pub fn running(path: &Path) -> Option<u32> {
     read_pid(&mut file).filter(|pid| is_keepalived(*pid))
 }
 
-/// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, that can outlast an `exec`.
-/// `None` if we have one too: then we are what that process has become.
+/// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, a memfd can survive
+/// an `exec`. `None` if this process has one too, because then it is that process after the `exec`.
 pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
     let pid = read_pid(&mut open_to_read(path).ok()?)?;
     let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));
@@ -167,7 +165,7 @@ pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
     (has_it(&pid.to_string()) && !has_it("self")).then_some(pid)
 }
 
-/// Whether a [`PidFile`] of this path exists in any process. Unlike its number, that cannot be left over.
+/// Whether any process holds a [`PidFile`] of this path. Unlike the pid in the file, the lock cannot be stale.
 pub fn is_held(path: &Path) -> bool {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
     let file = OpenOptions::new().write(true).custom_flags(flags).open(path);
@@ -185,7 +183,7 @@ fn remove_foreign(path: &Path) {
     let Ok(file) = open_to_read(path) else { return };
     let is_foreign = file.metadata().is_ok_and(|it| it.is_file() && it.uid() != geteuid().as_raw());
     let is_stale = is_foreign && !is_locked_from(&file, 0) && running(path).is_none();
-    // Of two starts at once neither must remove the new file of the other. `flock` needs no right to write.
+    // With two concurrent starts, neither may remove the other's new file. `flock` needs no write permission.
     if is_stale && file.try_lock().is_ok() && is_same(path, &file) {
         let _ = std::fs::remove_file(path);
     }
@@ -218,7 +216,7 @@ fn range(kind: libc::c_int, start: u8) -> libc::flock {
     range
 }
 
-/// Whether somebody else has a write lock on a byte from `start` on, or may have.
+/// Whether another holder has a write lock on a byte from `start` on; `true` if the query fails.
 fn is_locked_from(file: &File, start: u8) -> bool {
     let mut found = range(libc::F_RDLCK, start);
     let _ = fcntl(file, FcntlArg::F_OFD_GETLK(&mut found));
@@ -247,8 +245,8 @@ fn is_same(path: &Path, file: &File) -> bool {
     }
 }
 
-/// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter`
-/// is none. Zombies do not count, which remain in containers whose first process does not reap them. Nor do we.
+/// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter` is not one.
+/// Zombies, which remain in containers whose PID 1 does not reap them, and our own processes do not count.
 fn is_keepalived(pid: u32) -> bool {
     if crate::init::is_own(pid) || is_shell(pid) {
         return false;
@@ -264,7 +262,7 @@ fn is_keepalived(pid: u32) -> bool {
     })
 }
 
-/// A shell has the name of its script, and that which starts us may be `/etc/init.d/keepalived`.
+/// A shell is named after its script, and the script that starts us may be `/etc/init.d/keepalived`.
 fn is_shell(pid: u32) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line);
@@ -301,7 +299,7 @@ mod tests {
     fn a_pid_that_a_full_disk_did_not_take_is_written_later() {
         let (_directory, path) = directory();
         let mut file = PidFile::create(&path, 5).unwrap();
-        // One that cannot be written stands for the full disk.
+        // A read-only descriptor simulates the full disk.
         let writable = std::mem::replace(&mut file.file, File::open(&path).unwrap());
         assert!(file.set(1234).is_err());
         assert!(!file.complete());
@@ -353,7 +351,7 @@ mod tests {
     #[test]
     fn a_live_keepalived_without_lock_counts() {
         let (_directory, path) = directory();
-        // A thread has a name of its own, and its id is as good as a process's for /proc.
+        // A thread has its own name, and /proc accepts its id like a pid.
         let (answer, ask) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || {

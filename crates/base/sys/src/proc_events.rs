@@ -18,7 +18,7 @@ const IGNORE: u32 = 2;
 /// Sizes of the netlink and connector headers in bytes.
 const NETLINK_HEADER: usize = 16;
 const CONNECTOR_HEADER: usize = 20;
-/// The kernel answers immediately or never.
+/// The kernel acknowledges a request immediately or never.
 const ANSWER_WITHIN_MS: u16 = 500;
 
 const EVENT_ANSWER: u32 = 0;
@@ -32,24 +32,20 @@ const EVENT_EXIT: u32 = 0x8000_0000;
 pub enum ProcessEvent {
     /// A process forked.
     Forked {
-        /// Of whom.
         parent: u32,
         /// The new process's pid.
         child: u32,
     },
     /// It executed another program.
     Executed {
-        /// Who.
         pid: u32,
     },
     /// It changed its name.
     Renamed {
-        /// Who.
         pid: u32,
     },
     /// It ended.
     Ended {
-        /// Who.
         pid: u32,
     },
     /// Events were lost because they were not read in time: scan all processes.
@@ -112,7 +108,7 @@ impl ProcEvents {
         message.extend([0; 2]);
         message.extend(sequence.to_ne_bytes());
         message.extend([0; 4]);
-        // The answer contains the last of them plus one; it overwrites the previous one.
+        // The acknowledgement contains the last of these numbers plus one; the kernel overwrites the one before it.
         for number in [PROC, PROC, sequence, sequence] {
             message.extend(number.to_ne_bytes());
         }
@@ -123,8 +119,8 @@ impl ProcEvents {
         Ok(())
     }
 
-    /// Waits for the answer to our request. Earlier events are dropped, because the caller scans
-    /// all processes afterwards.
+    /// Waits for the acknowledgement of our request. Earlier events are dropped, because the caller scans all processes
+    /// afterwards.
     fn await_answer(&mut self, sequence: u32) -> io::Result<()> {
         let start = crate::clock::Clock::Monotonic.now();
         loop {
@@ -182,7 +178,7 @@ impl AsFd for ProcEvents {
 #[derive(Debug, PartialEq, Eq)]
 enum Parsed {
     Event(ProcessEvent),
-    /// The answer to a request, possibly another process's.
+    /// The acknowledgement of a request, possibly another process's.
     Answer {
         acknowledged: u32,
         errno: u32,

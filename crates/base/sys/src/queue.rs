@@ -16,10 +16,10 @@ pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
     (sender, Receiver { queue, senders, complete })
 }
 
-/// The end of ordinary threads.
+/// The sending end, for threads that are not real-time.
 #[derive(Debug)]
 pub struct Sender<T> {
-    /// Senders take turns, so that the complete messages are the first ones.
+    /// Senders are serialised, so that the complete messages are always the oldest ones.
     queue: Arc<Mutex<mpsc::Sender<T>>>,
     complete: Arc<AtomicUsize>,
 }
@@ -42,7 +42,7 @@ impl<T> Clone for Sender<T> {
     }
 }
 
-/// The end that never waits.
+/// The receiving end, which never blocks.
 #[derive(Debug)]
 pub struct Receiver<T> {
     queue: mpsc::Receiver<T>,
@@ -54,7 +54,7 @@ impl<T> Receiver<T> {
     /// Takes the oldest message.
     ///
     /// # Errors
-    /// There is none, or will never be one.
+    /// The queue is empty, or all senders are gone.
     pub fn try_recv(&self) -> Result<T, TryRecvError> {
         if self.complete.load(Ordering::Acquire) > 0 {
             self.complete.fetch_sub(1, Ordering::Relaxed);
@@ -64,7 +64,7 @@ impl<T> Receiver<T> {
         self.queue.try_recv()
     }
 
-    /// Takes the messages that there are.
+    /// Takes all pending messages.
     pub fn try_iter(&self) -> impl Iterator<Item = T> {
         std::iter::from_fn(|| self.try_recv().ok())
     }

@@ -26,7 +26,6 @@ impl Connection {
         Self { watched: OnceLock::new(), stream }
     }
 
-    /// The socket.
     #[inline]
     pub fn stream(&self) -> &TcpStream {
         &self.stream
@@ -41,7 +40,7 @@ impl Connection {
     /// Its registration. The first call must be made in a tokio runtime with I/O.
     ///
     /// # Errors
-    /// The event loop cannot take it.
+    /// The registration failed.
     #[inline]
     pub fn watch(&self) -> io::Result<&AsyncFd<RawFd>> {
         self.watched().map_or_else(|| self.register(), Ok)
@@ -98,7 +97,7 @@ pub fn is_readable(descriptor: impl AsFd) -> bool {
     poll_once(descriptor) == Ok(1)
 }
 
-/// How many of one descriptor are readable. A signal makes it fail, although it does not wait.
+/// Polls one descriptor, and returns 1 if it is readable. A signal can make it fail, although it does not wait.
 fn poll_once(descriptor: impl AsFd) -> nix::Result<i32> {
     poll(&mut [PollFd::new(descriptor.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
 }
@@ -110,7 +109,7 @@ fn poll_once(descriptor: impl AsFd) -> nix::Result<i32> {
 #[derive(Debug)]
 pub struct WritableSet {
     set: Epoll,
-    /// The same set.
+    /// A duplicate of the set's descriptor, registered with the runtime.
     watched: AsyncFd<OwnedFd>,
 }
 
@@ -241,7 +240,7 @@ mod tests {
         runtime.block_on(async {
             let sockets = WritableSet::new().unwrap();
             let patience = Duration::from_secs(10);
-            // More than are asked for at once.
+            // More than one call of `epoll_wait` returns.
             let pairs: Vec<_> = (0..100).map(|_| UnixStream::pair().unwrap()).collect();
             for (token, (here, _)) in (0..).zip(&pairs) {
                 sockets.add(here, token).unwrap();

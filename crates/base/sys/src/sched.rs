@@ -97,7 +97,7 @@ pub fn lock_memory() -> io::Result<()> {
     if soft == RLIM_INFINITY {
         return Ok(mlockall(flags)?);
     }
-    // With a limit of 0 the kernel tells whether we are exempt. CAP_IPC_LOCK of a user namespace is not enough.
+    // With a limit of 0, the call succeeds only if we are exempt. CAP_IPC_LOCK of a user namespace is not enough.
     setrlimit(Resource::RLIMIT_MEMLOCK, 0, hard)?;
     let locked = mlockall(flags);
     setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
@@ -133,8 +133,8 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// Applies what differs from `before` to the calling thread (memory and limit: to the process). What is no longer
-    /// set is again as [`limits::remember`] found it. Returns failures by the suffix of the keyword: `priority`,
+    /// Applies what differs from `before` to the calling thread (memory and limit: to the process). Removed settings
+    /// return to the values of [`limits::remember`]. Returns failures by the suffix of the keyword: `priority`,
     /// `cpu_affinity`, ….
     pub fn apply(&self, before: &Self) -> Vec<(&'static str, io::Error)> {
         let mut refused = Vec::new();
@@ -175,7 +175,7 @@ mod tests {
 
     use super::*;
 
-    /// Each in a thread of its own, because that is what it changes.
+    /// Runs a test in its own thread, because it changes that thread's scheduling.
     fn in_thread(test: impl FnOnce() + Send + 'static) {
         thread::spawn(test).join().unwrap();
     }
@@ -224,7 +224,7 @@ mod tests {
         in_thread(|| {
             // SAFETY: no pointers.
             let nice = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-            // From the niceness of the caller, which may be the highest already.
+            // Start at the caller's niceness, which may already be the highest.
             for value in nice()..=19 {
                 set_nice(value.try_into().unwrap()).unwrap();
                 assert_eq!(nice(), value);

@@ -25,7 +25,8 @@ use crate::process::{Child, Command, Credentials, Lifeline, SpawnError, Stdio, S
 pub struct ScriptCommand {
     /// The absolute path of the program.
     pub program: PathBuf,
-    /// The path with links that led to `program`. It is started if that has gone: an update has moved the links.
+    /// The path with links that resolved to `program`. It is used if `program` no longer exists because an update
+    /// changed the links.
     pub link: Option<PathBuf>,
     /// `enable_script_security`: before each start it is checked that only root can change the program.
     pub is_guarded: bool,
@@ -118,7 +119,6 @@ pub enum OnParentExit {
 pub struct NotStarted {
     /// The reason and a hint.
     pub reason: String,
-    /// The kind of reason.
     pub obstacle: Obstacle,
 }
 
@@ -127,10 +127,10 @@ pub struct NotStarted {
 pub enum Obstacle {
     /// This machine is out of descriptors, processes or memory: the program is not the cause.
     Shortage,
-    /// Somebody has its file open for writing.
+    /// A process has the file open for writing.
     BeingWritten,
-    /// Its user may not execute it or reach it (`chmod -x`, `chmod 700`, a mount with `noexec`), or it is gone, or its
-    /// interpreter is, or it is unsafe for root.
+    /// Its user may not execute or reach it (`chmod -x`, `chmod 700`, a `noexec` mount), the file or its interpreter is
+    /// missing, or it is unsafe to run as root.
     Unrunnable,
     /// Anything else.
     Other,
@@ -164,7 +164,7 @@ impl ScriptCommand {
     ) -> Result<Child, NotStarted> {
         // As usual, a file without a line such as `#!/bin/sh` is run by the shell.
         let mut start = Command::new(&self.program).args(&self.args).shell_fallback().gives_way();
-        // With it `runc` and `podman` wait until the container that they start says that it is ready: most never do.
+        // With this variable, `runc` and `podman` wait for the container to report readiness, which most never do.
         start = start.env_remove("NOTIFY_SOCKET");
         if let Some(name) = &self.name {
             start = start.name(name);

@@ -12,7 +12,7 @@ use nix::sys::signal::{SigHandler, Signal as NixSignal, signal};
 
 use crate::ffi::{check, check_size, zeroed};
 
-/// Signals that mean nothing to Keepalived, besides the real-time ones.
+/// Signals that Keepalived ignores, besides the real-time ones.
 const IGNORED: [c_int; 11] = [
     libc::SIGQUIT,
     libc::SIGALRM,
@@ -52,11 +52,11 @@ pub enum Signal {
     Pause,
     /// SIGTTIN: HAProxy accepts connections again. Not in [`Self::ALL`].
     Resume,
-    /// SIGQUIT: HAProxy tells how much memory it uses. Not among [`Self::ALL`].
+    /// SIGQUIT: HAProxy reports its memory use. Not in [`Self::ALL`].
     Memory,
-    /// SIGALRM: HAProxy goes on. Not among [`Self::ALL`].
+    /// SIGALRM: HAProxy keeps running. Not in [`Self::ALL`].
     Alarm,
-    /// SIGPROF: the master of HAProxy goes on. Not among [`Self::ALL`].
+    /// SIGPROF: HAProxy's master keeps running. Not in [`Self::ALL`].
     Profile,
 }
 
@@ -97,7 +97,7 @@ impl Signal {
             Self::DumpData => libc::SIGUSR1,
             Self::DumpStats => libc::SIGUSR2,
             Self::ClearStats => libc::SIGRTMAX() - 1,
-            // musl counts from 35. Whoever sends the signal to a static program may count by glibc.
+            // musl's SIGRTMIN is 35, but the sender may use glibc's numbering even for a static program.
             Self::DumpJson => 36,
             Self::Child => libc::SIGCHLD,
             Self::CpuLimit => libc::SIGXCPU,
@@ -117,7 +117,6 @@ impl Signal {
 /// A received signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceivedSignal {
-    /// Which.
     pub signal: Signal,
     /// Sender's pid (0: the kernel); for [`Signal::Child`] the child's.
     pub pid: u32,
@@ -160,7 +159,7 @@ impl Signals {
             return Err(io::Error::from_raw_os_error(result));
         }
         ignore_broken_pipes()?;
-        // Who started us may have left it ignored: the kernel would then keep no exit status of our children.
+        // Our parent may have left SIGCHLD ignored, and the kernel would then discard the exit status of our children.
         // SAFETY: SIG_DFL installs no handler.
         unsafe { signal(NixSignal::SIGCHLD, SigHandler::SigDfl) }?;
         // SAFETY: `set` is a live, initialised set.
@@ -204,10 +203,10 @@ impl AsFd for Signals {
     }
 }
 
-/// Keeps the signals for reloads and dumps from ending a daemon that still reads its configuration: they wait for
-/// [`Signals`]. Call it before there are threads.
+/// Blocks the signals for reloads and dumps, so that they do not kill a daemon that is still reading its configuration.
+/// They stay pending for [`Signals`]. Call this before starting threads.
 pub fn put_off(signals: &[Signal]) {
-    // It fails only for lack of a descriptor, when they are blocked already.
+    // This fails only for lack of a descriptor, and by then the signals are blocked.
     let _ = Signals::block(signals);
 }
 

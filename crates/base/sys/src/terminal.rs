@@ -9,10 +9,10 @@ use std::sync::OnceLock;
 
 use crate::ffi::{check, zeroed};
 
-/// How the terminal was set before somebody changed it.
+/// The terminal's settings before [`read_keys`].
 static BEFORE: OnceLock<libc::termios> = OnceLock::new();
 
-/// Whether a character commands a terminal instead of being shown: a C0 or C1 control, a line or paragraph separator,
+/// Whether a character controls a terminal instead of being shown: a C0 or C1 control, a line or paragraph separator,
 /// or one that changes the direction of the text.
 pub fn is_control(character: char) -> bool {
     character.is_control()
@@ -40,18 +40,18 @@ pub fn escaped<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
     out.into()
 }
 
-/// What a server or a script has said, with blanks for control characters. It can neither control a terminal nor add a
-/// line, also where another program shows it.
+/// Replaces control characters in text from a server or script with spaces, so that it can neither control a terminal
+/// nor add a line, even if another program displays it.
 #[must_use]
 pub fn one_line(text: &str) -> String {
     text.replace(is_control, " ")
 }
 
-/// Standard input gives keys at once, without an echo; Ctrl-C is a key as well. Reading does not wait. To be
-/// ended by [`restore`].
+/// Makes standard input deliver key presses at once, without echo, including Ctrl-C. Reads do not block. [`restore`]
+/// undoes this.
 ///
 /// # Errors
-/// Standard input is no terminal.
+/// Standard input is not a terminal.
 pub fn read_keys() -> io::Result<()> {
     // SAFETY: a struct of integers.
     let mut settings: libc::termios = unsafe { zeroed() };
@@ -74,7 +74,7 @@ pub fn restore() {
     }
 }
 
-/// Takes standard output for the caller alone. What others write there, also children, goes to standard error.
+/// Reserves standard output for the caller. Other writes to it, including those of children, go to standard error.
 ///
 /// # Errors
 /// Out of descriptors.
@@ -84,7 +84,7 @@ pub fn take_output() -> io::Result<File> {
     Ok(output.into())
 }
 
-/// Columns and rows of the terminal at standard output; `None`: it has none, or does not know.
+/// Columns and rows of the terminal at standard output; `None`: it is not a terminal, or the size is unknown.
 pub fn size() -> Option<(u16, u16)> {
     // SAFETY: a struct of integers.
     let mut size: libc::winsize = unsafe { zeroed() };

@@ -12,10 +12,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use crate::ffi::{check, interface_request, socket};
 use crate::sysctl;
 
-/// Creates the interface and switches it on, or joins those who hold it already.
+/// Creates the interface and brings it up, or attaches to it if another process already holds it.
 ///
 /// # Errors
-/// `/dev/net/tun` is missing, as in most containers, or somebody else has an interface of this name.
+/// `/dev/net/tun` is missing, as in most containers, or a foreign interface has this name.
 pub fn hold(name: &str) -> io::Result<OwnedFd> {
     let device = OpenOptions::new()
         .read(true)
@@ -34,12 +34,12 @@ pub fn hold(name: &str) -> io::Result<OwnedFd> {
     Ok(device.into())
 }
 
-/// Whether the interface that [`hold`] has returned is still there: `ip link delete` does not ask its holders.
+/// Whether the interface that [`hold`] returned still exists: `ip link delete` removes it even while it is held.
 pub fn is_held(device: BorrowedFd<'_>, name: &str) -> bool {
     request(device, libc::TUNGETIFF, name, 0).is_ok()
 }
 
-/// An `ioctl` about an interface and flags.
+/// An `ioctl` with an interface name and flags.
 fn request(
     fd: BorrowedFd<'_>,
     number: libc::Ioctl,

@@ -12,7 +12,6 @@ use nix::unistd::{Gid, Group, Uid, User};
 pub struct UserEntry {
     /// Login name.
     pub name: String,
-    /// User id.
     pub uid: u32,
     /// Primary group.
     pub gid: u32,
@@ -46,7 +45,7 @@ pub fn group(name: &str) -> io::Result<Option<u32>> {
     Ok(found.map(|group| group.gid.as_raw()))
 }
 
-/// User and group id of a user of this machine. Directory services are not asked, because they may hang.
+/// User and group id of a user of this machine. Directory services are not queried, because they may hang.
 pub fn local_ids(name: &str) -> Option<(u32, u32)> {
     let table = crate::fsafe::text_or_empty("/etc/passwd");
     table.lines().find_map(|line| {
@@ -56,8 +55,8 @@ pub fn local_ids(name: &str) -> Option<(u32, u32)> {
     })
 }
 
-/// Who is behind a process, for people: `root`, or `alice as root` after `sudo`. Directory services are
-/// not asked, because they may hang.
+/// Describes the user of a process: `root`, or `alice as root` after `sudo`. Directory services are not queried,
+/// because they may hang.
 pub fn who(pid: u32, uid: u32) -> String {
     if pid == 1 {
         return "the service manager".to_owned();
@@ -67,7 +66,7 @@ pub fn who(pid: u32, uid: u32) -> String {
     describe(&table, login.trim().parse().ok(), uid)
 }
 
-/// `login`: who logged in, if anybody did.
+/// `login`: the login uid, if there is one.
 fn describe(table: &str, login: Option<u32>, uid: u32) -> String {
     let name = |uid: u32| {
         let of = |line: &str| {
@@ -88,11 +87,11 @@ pub fn own_ids() -> (u32, u32) {
     (Uid::effective().as_raw(), Gid::effective().as_raw())
 }
 
-/// Changes the root and working directory of the process. What the C library reads only when it is first needed, it
-/// reads before: the time zone, and the methods for passwords.
+/// Changes the root and working directory of the process. First loads what the C library would load lazily: the time
+/// zone and the password hash methods.
 ///
 /// # Errors
-/// The folder does not exist, or not permitted.
+/// The directory does not exist, or not permitted.
 pub fn change_root(folder: &Path) -> io::Result<()> {
     crate::logging::time::prepare();
     crate::crypt::load();
@@ -101,21 +100,21 @@ pub fn change_root(folder: &Path) -> io::Result<()> {
     Ok(nix::unistd::chdir("/")?)
 }
 
-/// Likewise to a new folder that is removed at once, so that nobody can put anything into it.
+/// Like [`change_root`], into a new directory that is removed at once, so that nothing can be created in it.
 ///
 /// # Errors
-/// No temporary folder can be made, or not permitted.
+/// No temporary directory can be created, or not permitted.
 pub fn change_to_empty_root() -> io::Result<()> {
     let folder = nix::unistd::mkdtemp(&std::env::temp_dir().join("standfast.XXXXXX"))?;
     std::env::set_current_dir(&folder)?;
     fs::remove_dir(&folder)?;
-    // Files are to be missing for the next user, not forbidden.
+    // After a change of user, lookups should fail with ENOENT, not EACCES.
     fs::set_permissions(".", Permissions::from_mode(0o555))?;
     change_root(Path::new("."))
 }
 
-/// Changes user and group permanently, without other groups. No error if they are already set, or if somebody who
-/// is not root is to be root: those who choose the user of a container keep the `user root` of the file.
+/// Changes user and group permanently, without supplementary groups. No error if they are already set, or if a non-root
+/// process is asked to become root: a container may run as another user while the file still says `user root`.
 ///
 /// # Errors
 /// Not permitted.
@@ -124,7 +123,7 @@ pub fn become_ids(uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     let [uid, gid] = [uid, gid].map(|id| id.filter(|id| own_uid == 0 || *id != 0));
     if let Some(gid) = gid.filter(|gid| own_uid == 0 || *gid != own_gid) {
         match nix::unistd::setgroups(&[]) {
-            // Root of a container without capabilities, who stays what it is.
+            // Root in a container without capabilities, whose ids do not change.
             Err(_) if gid == own_gid && uid.is_none_or(|uid| uid == own_uid) => {}
             cleared => cleared?,
         }
@@ -138,8 +137,8 @@ pub fn become_ids(uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`become_ids`], but root gets `real` as its real and saved user id. Access to files goes by `uid`; who may send
-/// signals to this process or change its limits goes by `real`.
+/// As [`become_ids`], but root gets `real` as its real and saved user id. File access depends on `uid`; the permission
+/// to signal this process or change its limits depends on `real`.
 ///
 /// # Errors
 /// Not permitted.

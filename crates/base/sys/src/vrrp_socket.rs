@@ -19,8 +19,9 @@ pub use crate::mmsg::{Received, RecvBatch, SendFailure};
 const PRIORITY: i32 = 6;
 /// Size of the send buffer in bytes: a thousand adverts.
 const SEND_BUFFER: usize = 4 << 20;
-/// Least size of the receive buffer in bytes. The adverts of up to 255 routers come at once, and a driver may charge each
-/// with a page. With the usual size the same ones would be lost each time, and their backups would take over.
+/// Minimum size of the receive buffer in bytes. The adverts of up to 255 routers arrive at once, and a driver may
+/// charge a page for each. With the default size the same adverts would be lost each time, and their backups would take
+/// over.
 const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Settings of a [`Receiver`].
@@ -78,8 +79,8 @@ impl Receiver {
         Ok(receiver)
     }
 
-    /// Enlarges the receive buffer to so many bytes, beyond the system's limit if permitted. It never shrinks: adverts
-    /// come in bursts, and the kernel charges each with many times its length.
+    /// Enlarges the receive buffer to `bytes`, beyond the system's limit if permitted. It never shrinks: adverts come
+    /// in bursts, and the kernel charges each with many times its length.
     ///
     /// # Errors
     /// The socket is broken.
@@ -157,8 +158,8 @@ pub struct Packet<'a> {
 }
 
 impl Packet<'_> {
-    /// The interface that the socket must be bound to. For a global address of IPv6 the one of the packet only chooses
-    /// among equal routes, and a peer does not hear what comes over another link.
+    /// The interface that the socket must be bound to. For a global IPv6 destination, the packet's interface only
+    /// selects among equal routes, and a peer does not receive adverts that arrive over another link.
     fn binding(&self) -> Option<u32> {
         match self.destination {
             IpAddr::V6(to) if !to.is_multicast() && !to.is_unicast_link_local() => self.ifindex,
@@ -229,10 +230,10 @@ impl Sender {
         failures
     }
 
-    /// Sends by the routes of one interface. Where that has none to a peer, any route is better than silence.
+    /// Sends over the routes of one interface. If it has no route to a peer, falls back to any route.
     fn send_bound(&self, ifindex: u32, outgoing: &[Outgoing<'_>]) -> Vec<SendFailure> {
         let socket = self.fd.as_fd();
-        // If this is refused, all routes count.
+        // If binding fails, all routes are used.
         let bind = |index: i32| {
             let _ = ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_BINDTOIFINDEX, index);
         };
@@ -261,7 +262,8 @@ impl Sender {
                 control.push(libc::IPPROTO_IPV6, libc::IPV6_HOPLIMIT, &hops);
             }
         }
-        // A route such as `224.0.0.0/4 via GATEWAY` would send those for a group outside of 224.0.0.0/24 to the gateway.
+        // A route such as `224.0.0.0/4 via GATEWAY` would send adverts for a group outside of 224.0.0.0/24 to the
+        // gateway.
         let flags = if packet.destination.is_multicast() { libc::MSG_DONTROUTE } else { 0 };
         Outgoing {
             to: Address::ip(packet.destination, ifindex),

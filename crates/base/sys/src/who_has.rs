@@ -16,27 +16,27 @@ use wire::ethernet::{self, EtherType};
 use crate::ffi;
 use crate::mmsg::Address;
 
-/// An answer: the address, and the MAC that has it.
+/// An address and the MAC address of its holder.
 pub type Answer = (Ipv4Addr, [u8; 6]);
 
 /// An ARP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Question {
-    /// An address of this machine, or none.
+    /// An address of this machine, or unspecified.
     pub sender: Ipv4Addr,
-    /// The address that is asked for.
+    /// The address to resolve.
     pub target: Ipv4Addr,
 }
 
 impl Question {
-    /// One without a sender, which changes no neighbour's cache.
+    /// A request without a sender address, which does not change any neighbour's cache.
     pub const fn probe(target: Ipv4Addr) -> Self {
         Self { sender: Ipv4Addr::UNSPECIFIED, target }
     }
 }
 
-/// Asks on an Ethernet interface, and gathers answers for so long. `own`: the MAC of the
-/// interface. This machine itself does not answer.
+/// Sends the requests on an Ethernet interface, and collects replies until `timeout`. `own` is the interface's MAC
+/// address. This machine itself does not reply.
 ///
 /// # Errors
 /// `PermissionDenied` without CAP_NET_RAW; the interface is down.
@@ -89,7 +89,7 @@ pub fn who_has(
     }
 }
 
-/// Who says to have which address. A question tells it too, of who asks.
+/// The sender's addresses in an ARP packet. Requests contain them too.
 fn read(frame: &[u8]) -> Option<Answer> {
     let frame = ethernet::Packet::new_checked(frame).ok()?;
     let packet = Packet::new_checked(frame.payload()).ok()?;

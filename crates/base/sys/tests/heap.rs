@@ -1,4 +1,4 @@
-//! The heap grows in large steps while something large is read, and in small ones otherwise. At an rlimit it falls back
+//! The heap grows in large steps while a large input is read, and in small steps otherwise. At an rlimit it falls back
 //! on its reserve.
 
 use std::fs;

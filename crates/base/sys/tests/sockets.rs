@@ -1,7 +1,7 @@
-//! The raw sockets, between the two ends of virtual cables in a network namespace of our own.
+//! Tests the raw sockets over veth pairs in a private network namespace.
 //!
-//! A harness of its own, because a process may only enter a user namespace (to need no root) while
-//! it has one thread.
+//! It has its own harness, because a process can enter a user namespace (to avoid needing root) only while it has a
+//! single thread.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
@@ -24,7 +24,7 @@ const NEAR6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // One after the other, in this thread: each has a namespace for itself.
+    // Run the tests sequentially in this thread, each in its own namespace.
     arguments.test_threads = Some(1);
     if !arguments.list {
         testkit::enter_network_namespace();
@@ -90,8 +90,7 @@ fn ip(arguments: &str) {
     assert!(status.success(), "ip {arguments}");
 }
 
-/// Waits until the kernel's own work queue has noticed the carrier: until then a device that is up
-/// swallows what it shall send.
+/// Waits until the kernel's work queue has noticed the carrier. Until then, a device that is up drops outgoing packets.
 fn await_carrier(name: &str) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
@@ -104,7 +103,7 @@ fn await_carrier(name: &str) {
     }
 }
 
-/// A virtual cable between `near{n}` and `far{n}`; their indices.
+/// Creates a veth pair `near{n}` and `far{n}`, and returns their indices.
 fn cable(number: u32) -> (u32, u32) {
     let (near, far) = (format!("near{number}"), format!("far{number}"));
     ip(&format!("link add {near} type veth peer name {far}"));
@@ -118,7 +117,7 @@ fn cable(number: u32) -> (u32, u32) {
         sysctl::swap(&format!("net/ipv4/conf/{name}/rp_filter"), "0").unwrap();
     }
     sysctl::swap("net/ipv4/conf/all/rp_filter", "0").unwrap();
-    // Without an address the kernel takes no IPv4 packets in.
+    // The kernel accepts no IPv4 packets on an interface without an address.
     ip(&format!("addr add 203.0.113.{}/32 dev {far}", number + 1));
     let index = |name: &str| nix::net::if_::if_nametoindex(name).unwrap();
     (index(&near), index(&far))
@@ -157,7 +156,7 @@ fn outsider(family: Family, ifindex: u32) -> Receiver {
     .unwrap()
 }
 
-/// What a test remembers of a packet.
+/// A received packet.
 #[derive(Debug)]
 struct Heard {
     source: IpAddr,
@@ -180,7 +179,7 @@ fn hear(receiver: &Receiver, count: usize) -> Vec<Heard> {
     heard
 }
 
-/// Receives what is there.
+/// Receives all pending packets.
 fn take(receiver: &Receiver, batch: &mut RecvBatch, heard: &mut Vec<Heard>) {
     while receiver.receive(batch).unwrap() > 0 {
         for received in batch.iter() {
@@ -202,7 +201,7 @@ fn assert_silent(receiver: &Receiver) {
     assert!(heard.is_empty(), "{heard:?}");
 }
 
-/// Sees every frame of the namespace, both directions.
+/// Captures every frame in the namespace, in both directions.
 fn capture() -> OwnedFd {
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
     let all = SockProtocol::EthAll;
@@ -235,7 +234,7 @@ fn v4_multicast_reaches_members_only() {
     let heard = hear(&member, 1).remove(0);
     assert_eq!((heard.source, heard.destination), (SOURCE.into(), group4().into()));
     assert_eq!((heard.ifindex, heard.hop_limit), (far, None));
-    // Class, time to live and payload are ours; length and checksum the kernel's.
+    // We set the class, TTL and payload; the kernel sets the length and checksum.
     assert_eq!((heard.bytes[1], heard.bytes[8]), (0xc0, 255));
     assert_eq!(heard.bytes[2..4], 28_u16.to_be_bytes());
     assert_ne!(heard.bytes[10..12], [0, 0]);
@@ -244,7 +243,7 @@ fn v4_multicast_reaches_members_only() {
     assert_silent(&ourselves);
     let seen =
         frames(&capture, |frame| frame[12..14] == [8, 0] && frame[23] == wire::vrrp::PROTOCOL);
-    // Leaving one end and arriving at the other.
+    // The frame is captured at both ends.
     assert_eq!(seen.len(), 2);
     assert_eq!(seen[0][..6], [0x01, 0, 0x5e, 0, 0, 0x12]);
 }
@@ -296,7 +295,7 @@ fn adverts_by_a_virtual_mac_carry_it() {
     ip("link set vrrp.5 addrgenmode none");
     ip("link set vrrp.5 up");
     await_carrier("vrrp.5");
-    // Whoever takes this lock finds the kernel's work done.
+    // This command takes the RTNL lock, so the kernel's pending work is done when it returns.
     ip("link set vrrp.5 up");
     let ifindex = nix::net::if_::if_nametoindex("vrrp.5").unwrap();
     assert_ne!(ifindex, near);
@@ -304,7 +303,7 @@ fn adverts_by_a_virtual_mac_carry_it() {
     let capture = capture();
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
     let bytes = v4_packet(wire::vrrp::PROTOCOL, group4(), 1);
-    // The device has no address: the source is the one of its parent, or anybody's.
+    // The device has no address, so the source is its parent's or any other.
     let failed = sender.send(&[packet(Some(ifindex), SOURCE.into(), group4().into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
     assert_eq!(hear(&member, 1)[0].source, IpAddr::V4(SOURCE));
@@ -321,7 +320,7 @@ fn v4_unicast_is_heard_on_any_interface() {
         family: Family::V4,
         protocol: wire::vrrp::PROTOCOL,
         ifindex: None,
-        // It leaves room for a burst all the same.
+        // The minimum size still leaves room for a burst.
         buffer: Some(400),
     };
     let receiver = Receiver::open(&config).unwrap();
@@ -330,7 +329,7 @@ fn v4_unicast_is_heard_on_any_interface() {
     let source = Ipv4Addr::new(198, 51, 100, 3);
     let mut bytes = v4_packet(wire::vrrp::PROTOCOL, destination, 5);
     bytes[12..16].copy_from_slice(&source.octets());
-    // More than the usual buffer of a socket holds.
+    // More than the default socket buffer holds.
     let burst = vec![packet(None, source.into(), destination.into(), &bytes); 400];
     let failed = sender.send(&burst);
     assert!(failed.is_empty(), "{failed:?}");
@@ -370,7 +369,7 @@ fn v6_multicast_has_hop_limit_and_class() {
     let heard = hear(&member, 1).remove(0);
     assert_eq!((heard.source, heard.destination), (NEAR6.into(), group));
     assert_eq!((heard.ifindex, heard.hop_limit), (far, Some(255)));
-    // The checksum is the sender's business: it is neither written nor judged here.
+    // The caller computes the checksum: the socket neither writes nor verifies it.
     assert_eq!(heard.bytes, bytes);
     assert_silent(&ourselves);
     let seen = frames(&capture, |frame| {
@@ -432,7 +431,7 @@ fn a_failure_does_not_keep_back_the_rest() {
     assert_eq!(failed.iter().map(|failure| failure.index).collect::<Vec<_>>(), [1, 3]);
     let marks: Vec<_> = hear(&member, 3).iter().map(|heard| heard.bytes[27]).collect();
     assert_eq!(marks, [0, 2, 4]);
-    // The other family's addresses are refused, not sent to nowhere.
+    // An address of the other family is rejected, not silently dropped.
     let wrong = packet(Some(near), NEAR6.into(), wire::vrrp::multicast(Family::V6), &bytes[0]);
     assert_eq!(sender.send(&[wrong]).len(), 1);
 }
@@ -473,7 +472,7 @@ fn a_thousand_frames_leave_in_order() {
     println!("1,000 frames over 4 interfaces: {took:?}");
     let is_ours = |frame: &[u8]| frame[6..14] == [2, 0, 0, 0, 0, 1, 8, 6];
     let mut seen = frames(&capture, is_ours);
-    // Each is seen at both ends of its cable.
+    // Each frame is captured at both ends of its veth pair.
     seen.dedup();
     let numbers: Vec<_> = seen.iter().map(|frame| frame[14..18].to_vec()).collect();
     assert_eq!(seen.len(), 1000);
@@ -495,7 +494,7 @@ fn dead_neighbours_leave_room_for_bfd() {
         hop_limit: 255,
         bytes: &[0; 24],
     };
-    // Three wait for each neighbour, until the kernel gives up asking for it.
+    // Three packets are queued for each neighbour until address resolution fails.
     let packets: Vec<_> = (100..230).flat_map(|host| [to(host); 3]).collect();
     let failed = sys::bfd_socket::Sender::open(Family::V4).unwrap().send(&packets);
     assert_eq!(failed.len(), 0);
@@ -511,7 +510,7 @@ fn a_burst_of_bfd_is_heard() {
         hop_limit: 255,
         bytes: &[0; 24],
     };
-    // More than the usual buffer of a socket holds.
+    // More than the default socket buffer holds.
     let burst = vec![packet; 400];
     assert_eq!(receiver.send(&burst).len(), 0);
     let (mut batch, mut heard) = (RecvBatch::new(8, 64), 0);

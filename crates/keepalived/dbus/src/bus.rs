@@ -22,13 +22,13 @@ use crate::follow::FAILOVER;
 use crate::objects::{Call, CallResult, Change, DAEMON, INSTANCE, number};
 use crate::role::Service;
 
-/// Time for the bus to let us in and to answer.
+/// Timeout for connecting to the bus and for its responses.
 const BUS: Duration = Duration::from_secs(10);
 /// Pauses between attempts to connect.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// Serves the bus for ever. What is wrong with it is logged once.
+/// Serves the bus forever. A connection problem is logged once.
 pub(crate) async fn serve(service: Rc<Service>) {
     let (mut pause, mut is_known) = (FIRST_PAUSE, false);
     let mut names = service.name.subscribe();
@@ -93,7 +93,7 @@ async fn next(messages: &mut MessageStream) -> Option<zbus::Result<Message>> {
     poll_fn(|context| Pin::new(&mut *messages).poll_next(context)).await
 }
 
-/// Answers a call; one that others carry out is answered when they have.
+/// Replies to a call. A call that another process carries out gets its reply when that has finished.
 async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
     let header = message.header();
     let body = message.body();
@@ -164,7 +164,7 @@ async fn reply<B: serde::Serialize + DynamicType>(
     }
 }
 
-/// Who calls, for the log and the journal.
+/// Describes the caller, for the log and the journal.
 async fn caller(bus: &Connection, call: &Header<'_>) -> String {
     let sender = call.sender().map_or("", |sender| sender.as_str());
     let ask = async |method: &str| {
@@ -194,13 +194,13 @@ async fn reload(link: &Link, by: String) -> Result<(), String> {
     verdict.map_err(|error| error.to_string())?.refused.map_or(Ok(()), Err)
 }
 
-/// Sends a signal of the daemon's, if there is a bus.
+/// Emits a signal of the daemon's object, if the bus is connected.
 pub(crate) async fn tell(service: &Service, signal: &str) {
     let path = service.objects.borrow().daemon();
     emit(service, &path, DAEMON, signal, &()).await;
 }
 
-/// Sends the states that instances have got.
+/// Emits the signals for state changes of instances.
 pub(crate) async fn tell_states(service: &Service, changes: impl IntoIterator<Item = Change>) {
     for (path, state) in changes {
         let state = number(state);
@@ -225,7 +225,7 @@ async fn emit<B: serde::Serialize + DynamicType>(
     }
 }
 
-/// The daemon has stopped.
+/// Emits the signals for the daemon's shutdown.
 pub(crate) async fn end(service: &Service) {
     let changes = service.objects.borrow_mut().end();
     tell_states(service, changes).await;

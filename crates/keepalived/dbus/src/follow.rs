@@ -14,24 +14,24 @@ use crate::role::Service;
 /// The role of the virtual routers.
 pub(crate) const FAILOVER: &str = "failover";
 
-/// Pauses until the failover role has a configuration: it writes its state for each look.
+/// Backoff while waiting for the failover role's configuration: each query makes it serialise its state.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// A configuration that is not in force by then is not going to be.
+/// How long to wait for the failover role to apply a configuration.
 const RELOAD: Duration = Duration::from_secs(60);
-/// How often the failover role is asked for a sign of life.
+/// Interval of the liveness checks of the failover role.
 const BEAT: Duration = Duration::from_secs(1);
-/// If it owes one for so long it hangs, and another node has taken over.
+/// Without a response for this long, the role hangs and another node has taken over.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// Learns of all instances, and of events from then on.
+/// Loads all instances, and subscribes to later events.
 pub(crate) async fn begin(service: &Service, generation: u64) -> Events {
     let (_, events) = Events::of(&service.link, FAILOVER, 0).await;
     load(service, generation).await;
     events
 }
 
-/// Passes on what happens, also after the failover role was started again.
+/// Forwards events to the bus, also across restarts of the failover role.
 pub(crate) async fn follow(service: &Service, mut events: Events) {
     loop {
         for record in events.next(&service.link).await {
@@ -41,9 +41,10 @@ pub(crate) async fn follow(service: &Service, mut events: Events) {
     }
 }
 
-/// Notices when the failover role hangs: it has no events then. Callers do not make us ask, for everybody may call.
+/// Detects when the failover role hangs, because it then sends no events. Method calls do not trigger a query, because
+/// any user may make them.
 pub(crate) async fn watch(service: &Service) {
-    // Nothing has this name, so the answer costs nothing.
+    // No subject has this name, so the reply is cheap.
     let question = Request::History { subject: Some(String::new()) };
     loop {
         sleep(BEAT).await;
@@ -65,7 +66,7 @@ pub(crate) async fn watch(service: &Service) {
     }
 }
 
-/// The instances are those of another configuration, as soon as the failover role has applied it.
+/// Reloads the instances once the failover role has applied the new configuration.
 pub(crate) async fn reloaded(service: Rc<Service>, generation: u64) {
     if timeout(RELOAD, load(&service, generation)).await.is_ok() {
         bus::tell(&service, "VrrpReloaded").await;

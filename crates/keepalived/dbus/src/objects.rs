@@ -10,7 +10,7 @@ use keepalived_conf::model::global::Dbus;
 use zbus::Variant;
 use zbus::fdo::Error;
 
-/// Where all objects are.
+/// The path prefix of all objects.
 const ROOT: &str = "/org/keepalived/Vrrp1";
 /// The interface of the daemon's object.
 pub(crate) const DAEMON: &str = "org.keepalived.Vrrp1.Vrrp";
@@ -23,11 +23,11 @@ struct Router {
     name: String,
     path: String,
     state: State,
-    /// Number of the last record that `state` takes in.
+    /// Number of the last record that `state` includes.
     seen: u64,
 }
 
-/// A router's object, and the state that it has got.
+/// A router's object path and its new state.
 pub(crate) type Change = (String, State);
 
 /// All objects.
@@ -35,11 +35,10 @@ pub(crate) type Change = (String, State);
 pub(crate) struct Objects {
     /// [`ROOT`], with namespace and instance name.
     root: String,
-    /// In place of the interface, for an instance that has none.
+    /// The path element for an instance without an interface.
     no_interface: String,
     routers: Vec<Router>,
-    /// The last state that events have told of each name, and the record's number. An event may overtake a
-    /// snapshot that is older.
+    /// The record number and state of the last event for each name. An event may arrive before an older snapshot.
     heard: HashMap<String, (u64, State)>,
 }
 
@@ -47,14 +46,14 @@ pub(crate) struct Objects {
 #[derive(Debug, Default)]
 pub(crate) struct Call<'a> {
     pub(crate) path: &'a str,
-    /// Callers may leave it out.
+    /// Optional for callers.
     pub(crate) interface: Option<&'a str>,
     pub(crate) method: &'a str,
     /// The arguments, as far as they are strings.
     pub(crate) words: Vec<&'a str>,
 }
 
-/// What a call gets, or has done.
+/// The reply to a call, or the action that it requests.
 #[derive(Debug, PartialEq)]
 pub(crate) enum CallResult {
     Nothing,
@@ -65,7 +64,7 @@ pub(crate) enum CallResult {
     Reload,
 }
 
-/// An object, or a part of the way to objects.
+/// An object, or an ancestor path of objects.
 enum PathTarget<'a> {
     Intermediate,
     Daemon,
@@ -85,9 +84,9 @@ impl Objects {
         format!("{}/Vrrp", self.root)
     }
 
-    /// Takes over the instances of the configuration in force. Returns what has changed.
+    /// Loads the instances of the active configuration. Returns the changes.
     pub(crate) fn load(&mut self, snapshot: &Snapshot) -> Vec<Change> {
-        // Not for each router: when a reload passes names on, one may be left without a history.
+        // One number for all routers: when a reload reassigns names, a router may be left without a history.
         let records = snapshot.instances.iter().filter_map(|it| it.history.last());
         let seen = records.map(|record| record.seq).max().unwrap_or(0);
         let mut routers = Vec::new();
@@ -106,7 +105,7 @@ impl Objects {
         self.routers.iter().filter(is_new).map(|it| (it.path.clone(), it.state)).collect()
     }
 
-    /// Takes in an event of the failover role. Returns what has changed.
+    /// Applies an event of the failover role. Returns the change, if any.
     pub(crate) fn hear(&mut self, record: &Record) -> Option<Change> {
         // A sync group may have the name of an instance.
         if record.kind != "transition" {
@@ -139,7 +138,7 @@ impl Objects {
             .collect()
     }
 
-    /// Answers a call.
+    /// Handles a method call.
     ///
     /// # Errors
     /// There is no such object, interface, method or property.
@@ -199,7 +198,7 @@ impl Objects {
         Err(Error::UnknownObject(format!("there is no object {path}")))
     }
 
-    /// The answer to `Introspect`.
+    /// The reply to `Introspect`.
     fn description(&self, path: &str, place: &PathTarget<'_>) -> String {
         let mut text = String::from(HEAD);
         match place {
@@ -218,12 +217,12 @@ impl Objects {
     }
 }
 
-/// What follows after `path` in a path below it.
+/// The remainder of `it` after its ancestor `path`.
 fn below<'a>(it: &'a str, path: &str) -> Option<&'a str> {
     it.strip_prefix(path.trim_end_matches('/'))?.strip_prefix('/')
 }
 
-/// A name as an element of a path, which may have few characters.
+/// Converts a name to a path element, in which only a few characters are valid.
 fn element(name: &str) -> String {
     let valid = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     if name.is_empty() { "_".to_owned() } else { name.chars().map(valid).collect() }
@@ -247,8 +246,8 @@ pub(crate) const fn number(state: State) -> (u32, &'static str) {
     }
 }
 
-/// The properties of an instance. `Name` is a structure with one text, though its description says that it is
-/// a text: so Keepalived sends it, and its clients unpack it.
+/// The properties of an instance. `Name` is a struct with one string, although the introspection data declares a
+/// string: Keepalived sends it that way, and its clients expect that.
 fn values(router: &Router) -> HashMap<&'static str, Variant<'static>> {
     HashMap::from([
         ("Name", Variant::from((router.name.clone(),))),
@@ -357,7 +356,7 @@ mod tests {
         }
     }
 
-    /// A and B; what is known of A comes from its event number 7.
+    /// A snapshot of the instances A and B, whose last events have the number 7.
     fn snapshot(a: State) -> Snapshot {
         let instance = |name: &str, interface: Option<&str>, state| Instance {
             name: name.to_owned(),
@@ -405,7 +404,7 @@ mod tests {
         let mut objects = objects();
         assert_eq!(objects.load(&snapshot(State::Backup)), [(A.to_owned(), State::Backup)]);
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
-        // It was known with the snapshot.
+        // The snapshot already includes this event.
         assert_eq!(objects.hear(&event("A", 7, State::Fault)), None);
         assert_eq!(
             objects.hear(&event("A", 8, State::Master)),
@@ -422,7 +421,7 @@ mod tests {
     #[test]
     fn a_snapshot_does_not_undo_a_later_event() {
         let mut objects = objects();
-        // A reload has added it.
+        // A reload has added the instance.
         assert_eq!(objects.hear(&event("A", 8, State::Backup)), None);
         assert_eq!(objects.load(&snapshot(State::Init)), [(A.to_owned(), State::Backup)]);
         assert!(objects.hear(&event("A", 9, State::Master)).is_some());
@@ -434,7 +433,7 @@ mod tests {
     fn a_state_does_not_stay_with_a_name() {
         let mut objects = objects();
         objects.hear(&event("A", 6, State::Fault));
-        // A reload has given that name to another router, and the history has not followed.
+        // A reload has given that name to another router, without its history.
         let mut renamed = snapshot(State::Master);
         renamed.instances[0].history.clear();
         assert_eq!(objects.load(&renamed), [(A.to_owned(), State::Master)]);
@@ -453,7 +452,7 @@ mod tests {
         assert_eq!(call(A, Some(INSTANCE), "SendGarp"), Ok(announce));
         assert!(matches!(call(A, Some(DAEMON), "SendGarp"), Err(Error::UnknownInterface(_))));
         assert!(matches!(call(A, None, "ReloadConfig"), Err(Error::UnknownMethod(_))));
-        // What everybody may call by the bus's policy is no way round it.
+        // Interfaces that the bus policy opens to all users must not give access to other methods.
         let properties = Some("org.freedesktop.DBus.Properties");
         assert!(matches!(call(A, properties, "SendGarp"), Err(Error::UnknownMethod(_))));
         assert!(matches!(call("/org/other", None, "Introspect"), Err(Error::UnknownObject(_))));

@@ -21,8 +21,8 @@ use zbus::Connection;
 use crate::objects::Objects;
 use crate::{bus, follow};
 
-/// The user that our packages make for this role. Whoever is root on the bus may give orders to the service
-/// manager, so a connection of root's would be as good as all privileges.
+/// The user that our packages create for this role. Root on the bus may command the service manager, so a connection as
+/// root would amount to full privileges.
 const USER: &str = "standfast";
 /// Time for the last signals.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -31,22 +31,22 @@ const FAREWELL: Duration = Duration::from_secs(1);
 pub(crate) struct Service {
     pub(crate) link: Link,
     pub(crate) objects: RefCell<Objects>,
-    /// The failover role hangs: what the objects know is not true any more.
+    /// The failover role hangs, so the objects' states are outdated.
     pub(crate) is_stale: Cell<bool>,
     /// The connection to the bus, while there is one.
     pub(crate) bus: RefCell<Option<Connection>>,
-    /// Our name there.
+    /// Our name on the bus.
     pub(crate) name: watch::Sender<String>,
 }
 
-/// Runs the role until it is told to stop.
+/// Runs the role until it receives a stop.
 ///
 /// # Errors
 /// The event loop failed.
 pub fn run(inherited: Inherited) -> io::Result<()> {
     let Inherited { launch, configuration, channel, .. } = inherited;
     if launch.release {
-        // It leaves nothing behind.
+        // This role has nothing to clean up.
         return Ok(());
     }
     let service = Rc::new(Service {
@@ -64,7 +64,8 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     runtime.block_on(serve(frame, &service))
 }
 
-/// Without our user it stays root, whom every policy for Keepalived allows the name, but has no capabilities.
+/// If our user does not exist, the role stays root without capabilities. Every bus policy for Keepalived lets root own
+/// the name.
 fn give_up_privileges() {
     let ids = sys::users::local_ids(USER);
     if let Some((uid, gid)) = ids
@@ -88,7 +89,7 @@ fn configure(service: &Service, frame: &Frame, configuration: &File) -> io::Resu
 async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
     let orders = Readiness::new(frame.channel())?;
     let signals = Readiness::new(frame.signals())?;
-    // Nobody waits for the bus.
+    // Report readiness without waiting for the bus.
     frame.send(&FromRole::Ready);
     tokio::task::spawn_local(begin(Rc::clone(service), frame.launch.generation));
     loop {
@@ -104,7 +105,7 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
                 }
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = configure(service, &frame, &configuration);
-                    // The same one comes again when more is known of the machine.
+                    // The same generation is sent again when more is known about the machine.
                     if generation != frame.launch.generation {
                         let service = Rc::clone(service);
                         tokio::task::spawn_local(follow::reloaded(service, generation));
@@ -125,7 +126,7 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
     }
 }
 
-/// The objects come first: whoever sees our name on the bus finds them.
+/// Loads the objects before connecting, so that a client that sees our name on the bus finds them.
 async fn begin(service: Rc<Service>, generation: u64) {
     let events = follow::begin(&service, generation).await;
     tokio::task::spawn_local(bus::serve(Rc::clone(&service)));

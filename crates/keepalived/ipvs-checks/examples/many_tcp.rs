@@ -1,8 +1,7 @@
-//! Measures the cost of many TCP checks: `many_tcp [CHECKS] [SECONDS] [APART] [SERVER]`.
+//! Measures the cost of many TCP checks: `many_tcp [CHECKS] [SECONDS] [INTERVAL] [SERVER]`.
 //!
-//! Runs CHECKS checks (default 5,000) every APART seconds (1) for SECONDS seconds (20) against
-//! SERVER, or against its own loopback listener. Prints probes per second, CPU time, start delay
-//! and memory per check.
+//! Runs CHECKS checks (default 5,000) every INTERVAL seconds (1) for SECONDS seconds (20) against SERVER, or against
+//! its own loopback listener. Prints probes per second, CPU time, start delay and memory per check.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -21,7 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let count: u64 = args.next().map_or(Ok(5_000), |text| text.parse())?;
     let seconds: u64 = args.next().map_or(Ok(20), |text| text.parse())?;
     let apart: u64 = args.next().map_or(Ok(1), |text| text.parse())?;
-    // Somebody else may serve, so that its work is not counted as ours.
+    // Use an external server so that its work is not measured.
     let server: Option<SocketAddr> = args.next().map(|text| text.parse()).transpose()?;
     let server = match server {
         Some(address) => address,
@@ -77,7 +76,7 @@ async fn measure(
     sleep(Duration::from_secs(seconds)).await;
     let (took, cpu_spent) = (began.elapsed().as_secs_f64(), cpu()? - cpu_before);
     let rate = (looks() - looks_before) as f64 / took;
-    // Looks that begin on time and take no time would come so far apart.
+    // The delay is the measured interval minus the configured one.
     let late = (count as f64 / rate - apart.as_secs_f64()) * 1_000.0;
     println!(
         "{rate:.0} looks/s, CPU {:.1} %, a turn is {late:.1} ms late",

@@ -37,13 +37,13 @@ pub struct Environment {
 /// Maximum number of probes started per turn.
 const MAX_STARTS_PER_TURN: usize = 16;
 
-/// Probes may start this much late, if that is at most a [`SHARE`] of their delay, so that one
-/// wake-up starts several probes.
+/// Probes may start this much late, but at most their delay divided by [`SLACK_DIVISOR`], so that one wake-up starts
+/// several probes.
 const SLACK: Duration = Duration::from_millis(4);
 
 const SHARE: u32 = 500;
 
-/// How long no script starts after an interruption.
+/// After an interruption, no script starts for this long.
 const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
 
 /// All checks of a process. Dropping it ends them.
@@ -153,9 +153,9 @@ impl Checkers {
         self.inner.borrow_mut().resume(id);
     }
 
-    /// Terminates the scripts that run, without a result, and starts none for a moment: this process is about to be
-    /// replaced. Its end would terminate only the scripts themselves. What they have started would go on, and keep the
-    /// lock of a script from its next run.
+    /// Terminates running scripts without a result, and starts none for a moment, because this process is about to be
+    /// replaced. Its exit would terminate only the scripts themselves: their children would keep running, and could
+    /// hold a lock that the next run needs.
     pub fn interrupt_scripts(&self) {
         self.inner.borrow_mut().interrupt_scripts();
     }
@@ -166,7 +166,7 @@ impl Checkers {
         async move { shared.processes.all_ended().await }
     }
 
-    /// Has certificates and keys read again for the next probes.
+    /// Makes the next probes read certificates and keys again.
     pub fn read_files_again(&self) {
         self.inner.borrow().shared.http.read_files_again();
     }
@@ -180,7 +180,7 @@ impl Checkers {
         );
     }
 
-    /// The result that such a check would have now; `None`: no value of its file was reported yet.
+    /// The current result of a file check; `None` if no value of its file was reported yet.
     #[must_use]
     pub fn file_result(&self, check: &File) -> Option<Result<Success, Failure>> {
         self.inner.borrow().files.get(&check.file).map(|value| file::judge(check, *value))
@@ -211,7 +211,7 @@ impl Checkers {
         shared.processes.all_ended().await;
     }
 
-    /// What a check looks at, as text; `None` if the id is unknown.
+    /// A check's target, as text; `None` if the id is unknown.
     pub fn target(&self, id: CheckId) -> Option<String> {
         self.inner.borrow().checks.get(&id).map(|running| running.check.kind.target())
     }

@@ -8,11 +8,9 @@ use crate::spec::CheckId;
 /// A change that the check's owner must handle.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// Which check.
     pub id: CheckId,
     /// When the result arrived.
     pub at: Instant,
-    /// What happened.
     pub change: Change,
 }
 
@@ -36,7 +34,6 @@ pub enum Change {
         number: u32,
         /// Number of retries (`retry`).
         of: u32,
-        /// What failed.
         failure: Failure,
     },
     /// The probe cannot run, for a local reason (no file descriptors left, the `bindto` address
@@ -51,20 +48,17 @@ pub enum Change {
 pub enum State {
     /// No result yet.
     Unknown,
-    /// Fine.
     Up,
-    /// Not fine.
     Down,
 }
 
 /// The status of a check.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckStatus {
-    /// Up or down.
     pub state: State,
     /// Consecutive failures, retries included.
     pub failures: u32,
-    /// Looks so far.
+    /// Number of probes so far.
     pub runs: u64,
     /// Number of failed probes.
     pub failed: u64,

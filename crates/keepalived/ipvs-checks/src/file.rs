@@ -5,23 +5,19 @@ use std::time::Duration;
 use keepalived_conf::model::checker::File;
 use probe::{Cause, Failure, Success, Weight};
 
-/// Why the file's value means "down".
+/// Why the file's value takes the server down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FileFailure {
     /// Any value but 0 is down (or 0 is, with `reverse`).
     #[error("value {value}, expected {}", if *.reverse { "not 0" } else { "0" })]
     Value {
-        /// The file's value.
         value: i64,
-        /// `reverse`.
         reverse: bool,
     },
     /// Value times weight is at the lower limit.
     #[error("value {value} with weight {weight} forces a failure")]
     Bottom {
-        /// The file's value.
         value: i64,
-        /// `weight`.
         weight: i32,
     },
 }

@@ -59,7 +59,7 @@ pub struct Schedule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Waiting(Instant),
-    /// Since when.
+    /// The start time of the probe.
     Probing(Instant),
     Suspended,
 }
@@ -158,14 +158,14 @@ impl Schedule {
         self.phase = Phase::Suspended;
     }
 
-    /// Resumes probing, within `delay_loop` at the latest: clients come already. `spread` as in [`Self::new`].
+    /// Resumes probing, within `delay_loop` at the latest, because clients are already arriving. `spread` as in
+    /// [`Self::new`].
     pub fn resume(&mut self, spread: f64, now: Instant) {
         if self.phase == Phase::Suspended {
             self.wait_within(self.settings.warmup.min(self.settings.delay_loop), spread, now);
         }
     }
 
-    /// Whether it is suspended.
     pub fn is_suspended(&self) -> bool {
         self.phase == Phase::Suspended
     }

@@ -14,11 +14,9 @@ pub struct CheckId(pub u64);
 /// A request to run a check.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckSpec {
-    /// Its name from now on.
     pub id: CheckId,
-    /// The definition, of one real server: see [`Checker::of_server`].
+    /// The definition for one real server: see [`Checker::of_server`].
     pub check: Rc<Checker>,
-    /// How it begins.
     pub start: Start,
 }
 
@@ -76,7 +74,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Inside a `LocalRuntime` or `LocalSet` only.
+    /// Must be called inside a `LocalRuntime` or `LocalSet`.
     pub(crate) fn new() -> Self {
         Self {
             http: http::Shared::default(),

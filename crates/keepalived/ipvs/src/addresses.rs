@@ -37,7 +37,7 @@ impl Addresses {
         Ok((addresses, changes))
     }
 
-    /// Stops watching; all addresses are returned as removed, because nobody will tell when they go.
+    /// Stops watching, and returns all addresses as removed, because their removal would no longer be reported.
     pub(crate) fn end(mut self) -> Vec<Change> {
         self.here.replace(&[])
     }
@@ -47,7 +47,7 @@ impl Addresses {
         &self.monitor
     }
 
-    /// What has changed.
+    /// Reads the pending changes.
     pub(crate) fn changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         for _ in 0..MAX_PER_TURN {
@@ -71,7 +71,7 @@ impl Addresses {
 }
 
 impl Copies {
-    /// A change if it is the first copy.
+    /// Returns a change if this is the first copy.
     fn add(&mut self, address: &Address) -> Option<Change> {
         let copies = self.0.entry(address.ip).or_default();
         let is_first = copies.is_empty();
@@ -79,7 +79,7 @@ impl Copies {
         is_first.then_some((address.ip, true))
     }
 
-    /// A change if it was the last copy.
+    /// Returns a change if this was the last copy.
     fn remove(&mut self, address: &Address) -> Option<Change> {
         let copies = self.0.get_mut(&address.ip)?;
         copies.remove(&(address.ifindex, address.prefix_len));
@@ -89,7 +89,7 @@ impl Copies {
         })
     }
 
-    /// Takes a complete list, and returns the difference.
+    /// Replaces all addresses, and returns the difference.
     fn replace(&mut self, all: &[Address]) -> Vec<Change> {
         let before = std::mem::take(&mut self.0);
         let firsts = all.iter().filter_map(|address| self.add(address));

@@ -37,7 +37,7 @@ use crate::scripts::Scripts;
 use crate::store::Store;
 use crate::upkeep::Upkeep;
 
-/// Pauses between attempts to watch this host's addresses.
+/// Initial and maximum backoff between attempts to watch this host's addresses.
 const FIRST_WATCH: Duration = Duration::from_secs(1);
 const LONGEST_WATCH: Duration = Duration::from_secs(30);
 
@@ -94,9 +94,8 @@ pub fn run(inherited: Inherited) -> Result<(), StartError> {
     run_with(Replacements::default(), inherited)
 }
 
-/// The same, with the given parts.
+/// Like [`run`], with the given parts replaced.
 ///
-/// # Errors
 /// As [`run`].
 pub fn run_with(replacements: Replacements, inherited: Inherited) -> Result<(), StartError> {
     // Not a `LocalSet` in an ordinary runtime: that makes a system call for each socket that
@@ -161,7 +160,7 @@ impl Balancer {
                 let WorkerConfig { channels, limits, .. } = worker;
                 let config = WorkerConfig { channels, limits, ..WorkerConfig::default() };
                 let made = &balancer.store.kept().fifos;
-                // The table is cleared without it too.
+                // The table is cleared even without the worker.
                 if let Err(error) = balancer.frame.start_worker(config, KnownTrackers::new(), made)
                 {
                     log::error!("{error}");
@@ -367,7 +366,7 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    /// Nothing is scheduled.
+    /// Creates it with no attempt scheduled.
     pub(crate) fn new(first: Duration, longest: Duration) -> Self {
         Self { at: None, pause: first, first, longest }
     }
@@ -378,7 +377,7 @@ impl Retry {
         self.pause = self.pause.saturating_mul(2).min(self.longest);
     }
 
-    /// Schedules none; the pause stays.
+    /// Cancels the next attempt, but keeps the backoff.
     pub(crate) fn cancel(&mut self) {
         self.at = None;
     }
@@ -398,7 +397,7 @@ impl Retry {
         self.at
     }
 
-    /// Whether it is due now; it is not scheduled any more then.
+    /// Whether the attempt is due; if so, it is no longer scheduled.
     pub(crate) fn take_due(&mut self, now: Duration) -> bool {
         self.at.take_if(|at| *at <= now).is_some()
     }

@@ -11,16 +11,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::core::{CheckRequest, CheckResult, Input};
 
-/// All of them.
+/// The running health checks.
 pub(crate) struct Checks {
     pub(crate) checkers: Checkers,
-    /// The core's orders that started them.
+    /// The requests that started them.
     running: HashMap<CheckId, CheckRequest>,
     events: UnboundedReceiver<ipvs_checks::Event>,
 }
 
 impl Checks {
-    /// None yet. Needs a `LocalRuntime`. `seed`: see [`Environment`].
+    /// Needs a `LocalRuntime`. `seed`: see [`Environment`].
     pub(crate) fn new(seed: Option<u64>) -> Self {
         let (sender, events) = unbounded_channel();
         let checkers = Checkers::new(sender, Environment { seed });
@@ -63,12 +63,12 @@ impl Checks {
         }
     }
 
-    /// The next event that is there already.
+    /// The next pending event, without waiting.
     pub(crate) fn pending_event(&mut self) -> Option<ipvs_checks::Event> {
         self.events.try_recv().ok()
     }
 
-    /// What an event means for the core; `None` if it is only logged.
+    /// Converts an event to an input of the core; `None` if it is only logged.
     pub(crate) fn result(&self, event: ipvs_checks::Event) -> Option<Input> {
         let order = self.running.get(&event.id)?;
         let of = format_args!("{} VS {}", order.server, order.service);

@@ -25,7 +25,7 @@ pub(crate) struct Configuration {
     pub(crate) notices: Vec<String>,
 }
 
-/// Decodes the model. `before`: the current configuration and its core. `marks`: those of groups so far.
+/// Decodes the model. `before`: the current configuration and its core. `marks`: the marks already assigned to groups.
 ///
 /// # Errors
 /// The data cannot be read or is invalid: an internal or system error.

@@ -33,20 +33,20 @@ const SOONEST: Duration = Duration::from_secs(1);
 const LATEST: Duration = Duration::from_secs(3600);
 /// Retry interval after the first failure.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
-/// After many failures.
+/// Maximum retry interval.
 const RETRY_LAST: Duration = Duration::from_secs(60);
 /// Timeout for a lookup with all retries and all targets of an SRV record.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// SRV targets without an answer by then have failed; the others still count.
 const TARGETS_TIMEOUT: Duration = Duration::from_secs(29);
-/// The time that a name server has before the next one is asked too.
+/// How long to wait for a name server before the next one is queried too.
 const HEAD_START: Duration = Duration::from_secs(2);
 /// Maximum number of addresses; more are a mistake or an attack.
 const MOST_ANSWERS: usize = 512;
 /// Maximum number of SRV targets that are looked up at the same time.
 const TARGETS_AT_ONCE: usize = 8;
 
-/// Tells the name servers, anew for each lookup.
+/// Returns the name servers; called for each lookup.
 pub type Source = Rc<dyn Fn() -> Result<NameServers, NetError>>;
 
 /// The system's configuration.
@@ -54,12 +54,12 @@ pub(crate) fn system() -> Source {
     Rc::new(|| match sys::fsafe::read("/etc/resolv.conf".as_ref()) {
         Ok(text) => NameServers::parse(&String::from_utf8_lossy(&text)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => NameServers::parse(""),
-        // A name server that the file does not name might deny all servers.
+        // Do not fall back to the default name server: it might return NXDOMAIN for all servers.
         Err(error) => Err(error.into()),
     })
 }
 
-/// The library would drop the whole file for one byte that is no UTF-8.
+/// Reads `/etc/hosts`. The resolver library would drop the whole file for one byte of invalid UTF-8.
 fn system_hosts() -> Hosts {
     let mut hosts = Hosts::default();
     // Reading a text from memory does not fail.
@@ -73,12 +73,11 @@ pub(crate) struct Names {
     sender: UnboundedSender<Input>,
     answers: UnboundedReceiver<Input>,
     running: HashMap<Lookup, AbortHandle>,
-    /// Ends the pauses between lookups.
+    /// Interrupts the pauses between lookups.
     again: watch::Sender<()>,
 }
 
 impl Names {
-    /// None yet.
     pub(crate) fn new(source: Source) -> Self {
         let (sender, answers) = unbounded_channel();
         Self { source, sender, answers, running: HashMap::new(), again: watch::Sender::new(()) }
@@ -108,7 +107,7 @@ impl Names {
         self.again.send_replace(());
     }
 
-    /// Asks no more.
+    /// Stops looking up a name.
     pub(crate) fn stop(&mut self, lookup: &Lookup) {
         if let Some(handle) = self.running.remove(lookup) {
             handle.abort();
@@ -173,7 +172,7 @@ async fn follow(
             return;
         }
         tokio::time::sleep(SOONEST).await;
-        // Either way it is time.
+        // Both the timeout and a refresh request start the next lookup.
         let _ = tokio::time::timeout(pause.saturating_sub(SOONEST), again.changed()).await;
     }
 }
@@ -222,7 +221,7 @@ async fn ask(
     source: &Source,
 ) -> Result<Found, LookupError> {
     let deadline = Instant::now() + TARGETS_TIMEOUT;
-    // The resolver would ask for the name with each search domain first, and needs a name server.
+    // Check the hosts file first: the resolver would try each search domain before it, and needs a name server.
     let name = parse(&lookup.name)?;
     let listed = listed(&hosts, &name, lookup);
     if !listed.is_empty() {
@@ -238,7 +237,7 @@ async fn ask(
     in_order(servers.resolvers.len(), question).await
 }
 
-/// Asks the name servers in their order: later ones are often public, with other addresses for a name or none.
+/// Queries the name servers in order: later ones are often public, with other addresses for a name, or none.
 async fn in_order<T, F>(servers: usize, question: impl Fn(usize) -> F) -> Result<T, LookupError>
 where
     T: 'static,
@@ -259,14 +258,16 @@ where
             Ok(found) => return Ok(found),
             Err(error) => failure = error,
         }
-        // A denial is an answer, so nobody else is asked. One who has been asked may still know the name.
+        // A negative response is final, so no further server is queried. One that was already queried may still know
+        // the name.
         if !matches!(failure, LookupError::Resolver(_)) {
             waiting.start = waiting.end;
         }
     }
 }
 
-/// Asks the first name server. The others stand in where it fails. `deadline` is for the targets of SRV records.
+/// Queries the first name server, and falls back to the others where it fails. `deadline` is for the targets of SRV
+/// records.
 async fn ask_first(
     servers: &NameServers,
     name: &Name,
@@ -360,7 +361,7 @@ impl Collected {
     }
 }
 
-/// A name as DNS allows it: also with `_` in a label, as Docker and Consul make them.
+/// Parses a DNS name, allowing `_` in labels, as in the names of Docker and Consul.
 fn parse(name: &str) -> Result<Name, LookupError> {
     Name::from_str_relaxed(name).map_err(|error| LookupError::Resolver(error.to_string()))
 }
@@ -395,7 +396,7 @@ async fn services(
     Ok(limited(services))
 }
 
-/// Of too many records the same ones each time: name servers change their order.
+/// Truncates the records. They are sorted first, because name servers vary their order.
 fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
     services.arrange_by(|a, b| (&a.target, a.port).cmp(&(&b.target, b.port)));
     services.truncate(MOST_ANSWERS);
@@ -430,7 +431,8 @@ async fn targets(
     }
 }
 
-/// The name server that has an SRV record may refuse its host, as Consul does outside its domain.
+/// Resolves an SRV target on each name server in order: the one that has the record may refuse its host, as Consul does
+/// outside its domain.
 async fn target_in_order(
     servers: NameServers,
     service: SRV,
@@ -440,7 +442,7 @@ async fn target_in_order(
         let asked = target(servers.beginning_with(n), service.clone(), lookup.clone());
         async move {
             match asked.await {
-                // It stays a failure, which removes no server: a public name server denies all inner names.
+                // Treat this as a failure, which removes no server: a public name server knows no internal names.
                 Ok(found) if n > 0 && found.answers.is_empty() => Err(LookupError::OnlyDenied),
                 result => result,
             }
@@ -490,8 +492,8 @@ fn usable(found: &[lookup::Lookup]) -> impl Iterator<Item = IpAddr> {
     records.filter_map(|record| record.data.ip_addr()).filter(|ip| is_host(*ip))
 }
 
-/// Whether a server can have that address. Blocking DNS servers answer 0.0.0.0, and a check of that
-/// would probe this host.
+/// Whether a server can have that address. Filtering DNS servers answer 0.0.0.0, and a check of that would probe this
+/// host.
 fn is_host(ip: IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
     !(ip.is_unspecified() || ip.is_multicast() || broadcast)

@@ -13,7 +13,7 @@ use crate::core::{CheckResult, Input};
 
 /// How long a start or a reload waits for new files: their file server may hang.
 const READ_LIMIT: Duration = Duration::from_millis(500);
-/// How often it looks for their values meanwhile.
+/// How often their values are polled meanwhile.
 const READ_PAUSE: Duration = Duration::from_millis(1);
 
 impl Balancer {
@@ -27,7 +27,7 @@ impl Balancer {
         }
     }
 
-    /// At a reload a value stays only if its name still stands for the same path.
+    /// Sets the tracked files at a reload. A value is kept only if its name still refers to the same path.
     pub(crate) fn set_files(&mut self, files: &[TrackFile]) {
         let mut kept = std::mem::replace(&mut self.files, files.to_vec());
         kept.retain(|old| files.iter().any(|new| new.name == old.name && new.path == old.path));

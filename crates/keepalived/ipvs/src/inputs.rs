@@ -14,7 +14,7 @@ use crate::core::Input;
 const MAX_PER_TURN: usize = 4096;
 
 impl Balancer {
-    // ---- orders -----------------------------------------------------------------------------
+    // ---- commands ---------------------------------------------------------------------------
 
     pub(crate) fn handle_orders(&mut self) {
         while let Some(order) = self.frame.next_command() {

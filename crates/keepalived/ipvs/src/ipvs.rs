@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::balancer::{Balancer, Retry, now, stamp};
 
-/// How often IPVS is tried while the kernel has none.
+/// How often opening IPVS is retried while the kernel lacks it.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
 /// Initial backoff before IPVS is tried again after an error.
 const FIRST_REOPEN: Duration = Duration::from_secs(1);
@@ -98,7 +98,8 @@ impl IpvsAccess {
         }
     }
 
-    /// Whether an automatic attempt loads the module. The first few do: nobody else may, and a busy machine recovers.
+    /// Whether an automatic attempt loads the module. The first few do, because no other program may load it and a busy
+    /// machine recovers.
     pub(crate) fn loads_again(&self) -> bool {
         !self.was_open && !self.retry.is_slowest()
     }
@@ -123,7 +124,7 @@ impl Balancer {
         access.retry.cancel();
         let (opener, sender) = (Arc::clone(&access.opener), access.sender.clone());
         let thread = std::thread::Builder::new().name("ipvs".into()).spawn(move || {
-            // After a stop nobody receives this.
+            // The receiver is gone after a stop.
             let _ = sender.send(opener(load));
         });
         match thread {
@@ -210,7 +211,7 @@ impl Balancer {
         }
     }
 
-    /// Without virtual servers the table is somebody else's, whatever `global_defs` says.
+    /// Without virtual servers the table belongs to another program, regardless of `global_defs`.
     pub(crate) fn may_flush(&self) -> bool {
         self.core.count() > 0
     }

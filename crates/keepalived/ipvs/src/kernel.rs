@@ -105,7 +105,7 @@ pub(crate) struct Kernel {
     next: Option<ServiceKey>,
     /// The kernel's last refusals, by service.
     refusals: BTreeMap<ServiceKey, Vec<String>>,
-    /// Answers were lost, or others change the table at the same time: it must be read again.
+    /// Netlink responses were lost, or another program changed the table concurrently: it must be read again.
     unsure: bool,
     global_settings: global_settings::GlobalSettings,
     repaired: u64,
@@ -152,8 +152,8 @@ impl Kernel {
         self.ask(Request::Flush)
     }
 
-    /// Reads our part of the table and brings it to the desired state: at the start, after
-    /// reopening, and after a lost answer.
+    /// Reads our part of the table and brings it to the desired state: at the start, after reopening, and after a lost
+    /// response.
     pub(crate) fn bring_all(&mut self, desired: &Table) -> Outcome {
         let mut outcome = Outcome::default();
         for _ in 0..ATTEMPTS {
@@ -374,7 +374,7 @@ impl Kernel {
         Ok(ipvs.services_of(&keys)?.into_iter().map(|state| (state.key, state.service)).collect())
     }
 
-    /// The services whose destinations are read now, the first one last.
+    /// The services whose destinations this comparison reads, in reverse order.
     fn share(&mut self) -> Vec<ServiceKey> {
         let all: Vec<ServiceKey> = self.held.services().map(|(key, _)| *key).collect();
         let many = all.len().div_ceil(SHARES).max(LEAST_SHARE).min(all.len());
@@ -388,7 +388,7 @@ impl Kernel {
         share
     }
 
-    /// Connection count of a destination: active, inactive.
+    /// The destinations of a service, with their connection counts.
     pub(crate) fn connections(
         &mut self,
         key: &ServiceKey,

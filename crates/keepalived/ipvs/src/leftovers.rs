@@ -10,9 +10,9 @@ use crate::marking::{remove_rules, within};
 use crate::scripts::Scripts;
 use crate::store::Store;
 
-/// Removes the services of a configuration from the kernel, those that the state store knows, their marks and
-/// the synchronisation daemons. The supervisor calls this when no process of the role has done it.
-/// `keep_services`: only the daemons go.
+/// Removes the services of a configuration from the kernel, those that the state store knows, their marks and the
+/// synchronisation daemons. The supervisor calls this when no process of the role has done it. `keep_services`: only
+/// the daemons are removed.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or the kernel refuses.

@@ -32,9 +32,9 @@ impl MarkingRules {
         self.complaint.clone()
     }
 
-    /// Whether somebody has removed our rules.
+    /// Whether another program has removed our rules.
     fn was_removed(&mut self) -> bool {
-        // Events are read without tables too: the watch would stay readable.
+        // Read the events even without tables, or the watch would stay readable.
         let name = self.tables.as_ref().map_or("", |(options, _)| options.table.as_str());
         let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
         let Some((_, tables)) = self.tables.as_mut().filter(|_| removed) else { return false };
@@ -42,7 +42,7 @@ impl MarkingRules {
         true
     }
 
-    /// Brings the rules to the desired state. New ones are there before old ones go.
+    /// Brings the rules to the desired state. New rules are added before old ones are removed.
     fn set(&mut self, wanted: &Marks, global: &Global) -> io::Result<()> {
         if wanted.packets.is_empty() {
             if let Some((_, tables)) = &mut self.tables {
@@ -51,7 +51,7 @@ impl MarkingRules {
             (self.tables, self.watch) = (None, None);
             return Ok(());
         }
-        // Before the rules are there, so that no removal is missed.
+        // Open the watch before adding the rules, so that no removal is missed.
         if self.watch.is_none() {
             match within(global, Watch::open) {
                 Ok(watch) => self.watch = Some(watch),
@@ -65,7 +65,7 @@ impl MarkingRules {
             let tables = within(global, || Nftables::open(options.clone()))?;
             let old = self.tables.replace((options, tables));
             self.apply(wanted)?;
-            // One of the same name has just been replaced.
+            // An old table of the same name has just been replaced; remove only one with another name.
             if let (Some((old, mut tables)), Some((new, _))) = (old, &self.tables)
                 && old.table != new.table
             {
@@ -82,7 +82,7 @@ impl MarkingRules {
 }
 
 impl Balancer {
-    /// Marks the packets that the current configuration wants to be marked.
+    /// Installs the marking rules of the current configuration.
     pub(crate) fn set_marks(&mut self) {
         let plans = self.core.plans().filter_map(|plan| plan.marking.as_deref());
         let mut wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
@@ -102,7 +102,7 @@ impl Balancer {
         }
     }
 
-    /// Others have changed nftables: `nft flush ruleset` also removes our rules.
+    /// Restores our rules if another program has removed them, as `nft flush ruleset` does.
     pub(crate) fn marking_changed(&mut self) {
         if self.marking.was_removed() {
             let text = "nftables: another program removed the rules that mark packets for groups; restored";
@@ -122,8 +122,8 @@ impl Balancer {
     }
 }
 
-/// A service with a port comes before one for all ports of its address. But IPVS looks at the mark first, so its
-/// packets must get none.
+/// A service with a port takes precedence over one for all ports of its address. But IPVS matches the mark first, so
+/// packets for that port must stay unmarked.
 fn spare_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
     let (portless, others): (Vec<Marked>, Vec<Marked>) =
         marks.packets.iter().partition(|it| it.port.is_none());
@@ -160,7 +160,7 @@ fn wanted_options(global: &Global) -> NftablesOptions {
     }
 }
 
-/// Opens something where IPVS is (`net_namespace_ipvs`).
+/// Runs `open` in the network namespace of IPVS (`net_namespace_ipvs`).
 pub(crate) fn within<T>(
     global: &Global,
     open: impl FnOnce() -> Result<T, KernelError>,

@@ -48,12 +48,12 @@ impl Balancer {
             && self.core.plans().any(|plan| plan.model.omega)
     }
 
-    /// Sends them, if this process ends before it has begun: `quorum_down` must end what `quorum_up` has started.
+    /// Sends them if this process stops before its core has started: `quorum_down` must undo what `quorum_up` did.
     pub(crate) fn tell_owed_stop(&mut self) {
         if self.begun || !self.owes_stop() {
             return;
         }
-        // These belong to a start that does not take place.
+        // Discard the outputs of the start, which does not happen.
         while self.core.poll_output().is_some() {}
         self.core.handle(Input::Stop { keep: false }, now());
         while let Some(output) = self.core.poll_output() {

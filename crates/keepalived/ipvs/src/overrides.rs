@@ -1,4 +1,4 @@
-//! Takes the overrides of operators from the node's store, and lists the servers that they apply to.
+//! Reads the operators' overrides from the node's store, and lists the servers that they apply to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Room for the fields that a record lacks.
+/// Padding for the fields that an older record lacks.
 const ZEROS: [u8; 64] = [0; 64];
 
 /// Writes a record.
@@ -25,7 +25,7 @@ pub(crate) fn write<T: Serialize>(value: &T) -> Result<Vec<u8>, postcard::Error>
 /// Reads a record of any version.
 ///
 /// # Errors
-/// It is none.
+/// The bytes are not a valid record.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
     let padded = [bytes, &ZEROS].concat();
     postcard::take_from_bytes(&padded).map(|(value, _)| value)

@@ -56,7 +56,7 @@ impl Balancer {
         // A group's addresses may have changed without its service.
         self.set_marks();
         self.set_daemons(had_daemons);
-        // Also unchanged ones: somebody else may have set others.
+        // Set unchanged timeouts too: another program may have changed them.
         self.set_timeouts();
         if !self.kernel.is_open() {
             self.open_ipvs(true);
@@ -137,7 +137,7 @@ impl Balancer {
             .collect()
     }
 
-    // ---- the end ----------------------------------------------------------------------------
+    // ---- shutdown ---------------------------------------------------------------------------
 
     /// Starts a planned stop.
     pub(crate) fn stop(&mut self) {
@@ -168,7 +168,7 @@ impl Balancer {
         self.stopped = true;
         if let Ok(ipvs) = (self.ipvs.opener)(false) {
             self.kernel.open(ipvs);
-            // It saves which services are ours only when it has added all of them.
+            // The killed process may not have saved its services yet: it does so only after adding all of them.
             self.kernel.hold(self.core.desired());
         }
         if self.clear_kernel() {
@@ -181,7 +181,7 @@ impl Balancer {
         }
     }
 
-    /// Takes from the kernel what must not outlast the role. Returns whether our services are gone.
+    /// Removes from the kernel what must not outlive the role. Returns whether our services are gone.
     fn clear_kernel(&mut self) -> bool {
         let mut cleared = false;
         if !self.frame.launch.options.keep_services {

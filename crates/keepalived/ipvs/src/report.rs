@@ -43,7 +43,7 @@ impl StatusRequests {
 }
 
 impl Balancer {
-    /// Answers a full status request: at once, or when all counters have been read.
+    /// Replies to a full status request: at once, or when all counters have been read.
     pub(crate) fn answer_all(&mut self, client: SyncSender<Reply>) {
         match &mut self.status_requests.survey {
             Some((_, clients)) => clients.push(client),
@@ -55,7 +55,7 @@ impl Balancer {
         }
     }
 
-    /// Reads counters for a limited time; answers the waiting clients when all are read.
+    /// Reads counters for a limited time; replies to the waiting clients when all are read.
     pub(crate) fn continue_status(&mut self) {
         let requests = &mut self.status_requests;
         if requests.trim_at.take_if(|at| *at <= now().mono).is_some() {
@@ -86,7 +86,7 @@ impl Balancer {
         wanted.flat_map(|plan| plan.services.iter().map(|(key, _)| *key)).collect()
     }
 
-    /// Their counters in the kernel.
+    /// Reads their counters from the kernel.
     fn count(&mut self, only: Option<&BTreeSet<String>>) -> Vec<CountedService> {
         let mut survey = self.kernel.survey(&self.keys(only));
         self.kernel.continue_counting(&mut survey, None);

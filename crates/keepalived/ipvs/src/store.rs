@@ -28,7 +28,7 @@ pub(crate) struct GeneralData {
     pub(crate) marks: Vec<(VsKey, u32)>,
     /// What the kernel had before `lvs_timeouts`, in seconds: TCP, TCP after FIN, UDP. 0: not changed.
     pub(crate) replaced_timeouts: [u32; 3],
-    /// Scripts and FIFOs were told of a stop.
+    /// The notifications of a stop were sent to scripts and FIFOs.
     pub(crate) told_stop: bool,
     /// The overrides of the servers are in the node's store. Release 0.1.0 had them only here.
     pub(crate) overrides_stored: bool,
@@ -43,7 +43,7 @@ impl GeneralData {
         self.held = held.services().map(entry).collect();
     }
 
-    /// What is ours.
+    /// Our services, as saved.
     pub(crate) fn held(&self) -> HeldServices {
         let mut held = HeldServices::new();
         for (key, strays) in &self.held {
@@ -60,7 +60,7 @@ impl GeneralData {
 /// The data of the previous process.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousData {
-    /// The role's own.
+    /// The role's general data.
     pub(crate) kept: GeneralData,
     /// The virtual servers, in configuration order.
     pub(crate) services: Vec<SavedService>,
@@ -68,7 +68,6 @@ pub(crate) struct PreviousData {
     pub(crate) backlog: Backlog,
 }
 
-/// The store.
 #[derive(Debug)]
 pub(crate) struct Store {
     store: role::Store,
@@ -117,7 +116,7 @@ impl Store {
         self.store.commit()
     }
 
-    /// Saves the scripts that wait.
+    /// Saves the queued scripts.
     pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
         if let Err(error) = backlog.save(&mut self.store) {
             log::error!("state store: {error}");

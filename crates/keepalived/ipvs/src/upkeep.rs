@@ -27,16 +27,16 @@ const LAST_ATTEMPTS: [Duration; 4] = [
     Duration::from_millis(500),
 ];
 
-/// When the table is looked at next.
+/// The deadlines of the periodic work on the table.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
-    /// To compare it; `None` without IPVS.
+    /// The next drift check; `None` without IPVS.
     compare_at: Option<Duration>,
-    /// To count the connections of draining servers.
+    /// The next count of the connections of draining servers.
     pub(crate) count_at: Option<Duration>,
-    /// To request again what was refused.
+    /// The next retry of refused requests.
     refused: Retry,
-    /// Services were taken over, and their unknown servers are still to be told.
+    /// Services were taken over, and their unknown servers have not been reported yet.
     has_adopted: bool,
 }
 
@@ -46,17 +46,18 @@ impl Upkeep {
         Self { compare_at: None, count_at: None, refused, has_adopted: false }
     }
 
-    /// The table was opened and is as it should be.
+    /// Starts the drift checks, once the table is open and up to date.
     pub(crate) fn begin(&mut self) {
         self.compare_at = Some(now().mono + COMPARE_INTERVAL);
     }
 
-    /// The table was closed.
+    /// Stops the drift checks.
     pub(crate) fn end(&mut self) {
         self.compare_at = None;
     }
 
-    /// Connections are counted at this time, or sooner if that is due: DNS answers may come more often than that.
+    /// Schedules a connection count no later than `at`. An earlier one stays, so that frequent DNS responses cannot
+    /// postpone it.
     fn count_by(&mut self, at: Duration) {
         self.count_at = Some(self.count_at.map_or(at, |due| due.min(at)));
     }
@@ -67,7 +68,7 @@ impl Upkeep {
 }
 
 impl Balancer {
-    /// Does what is due.
+    /// Runs the retries, drift checks and counts that are due.
     pub(crate) fn keep_table(&mut self) {
         let now = now().mono;
         if self.upkeep.refused.take_due(now) {
@@ -86,7 +87,7 @@ impl Balancer {
         let keys = self.core.take_changes();
         let (wanted, unwanted): (BTreeSet<_>, BTreeSet<_>) =
             keys.into_iter().partition(|key| self.core.desired().get(key).is_some());
-        // Packets are led from services that end to new ones in between.
+        // Between adding new services and removing old ones, update the marks so that packets move to the new ones.
         for (keys, lead) in [(wanted, !unwanted.is_empty()), (unwanted, false)] {
             if !keys.is_empty() {
                 let outcome = self.kernel.bring(&keys, self.core.desired());
@@ -123,7 +124,7 @@ impl Balancer {
         self.tell_outcome(outcome);
     }
 
-    /// `lvs_timeouts`. One that a reload has removed becomes what it was before.
+    /// Applies `lvs_timeouts`. A timeout that a reload has removed gets its original value back.
     pub(crate) fn set_timeouts(&mut self) {
         let lvs = &self.global.lvs;
         let seconds = |time: Option<Duration>| {
@@ -236,7 +237,7 @@ impl Balancer {
         }
     }
 
-    /// Warns of unknown servers in services that were taken over, once it is known what the names stand for.
+    /// Warns of unknown servers in services that were taken over, once all names are resolved.
     pub(crate) fn tell_strays(&mut self) {
         if !self.upkeep.has_adopted || self.core.awaits_names() {
             return;

@@ -1,8 +1,8 @@
 //! The task that talks to the master agent: it maintains the session, responds to requests, and sends
 //! notifications.
 //!
-//! Responses come from a snapshot of the other roles' state. It is taken on demand and cached for [`known_for`], so
-//! a walk over thousands of objects costs the roles only a few queries.
+//! Responses come from a snapshot of the other roles' state. It is taken on demand and cached for [`cache_time`], so a
+//! walk over thousands of objects costs the roles only a few queries.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -24,24 +24,24 @@ use crate::role::{BALANCER, FAILOVER};
 use crate::source::Source;
 use crate::weights::Weight;
 
-/// How long a snapshot is shown without `snmp_vs_stats_update_interval`, as in Keepalived.
+/// How long a snapshot is cached without `snmp_vs_stats_update_interval`, as in Keepalived.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
-/// How long it is shown after something has happened.
+/// How long a snapshot is cached after an event.
 const CHANGING: Duration = Duration::from_millis(500);
-/// The other roles have so long to tell their state. The master waits for a second.
+/// Timeout for querying the other roles. The master agent waits for one second.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
-/// The master has so long to take what is written.
+/// Timeout for writing to the master agent.
 const WRITING: Duration = Duration::from_secs(5);
-/// The most objects in an answer to GetBulk.
+/// Maximum number of objects in a response to GetBulk.
 const MOST: usize = 1000;
-/// Notifications that wait for the master: so many, and not longer than this.
+/// Maximum number and age of the notifications that are queued for the master agent.
 const WAITING: (usize, Duration) = (1000, Duration::from_secs(60));
 
-/// What the agent is told.
+/// An input of the agent task.
 pub(crate) enum AgentInput {
-    /// Something has happened in a role.
+    /// Events of a role.
     Events(&'static str, Vec<Record>),
-    /// There is another configuration.
+    /// A new configuration.
     Reload(Rc<Model>),
     /// The role stops.
     Stop,
@@ -51,29 +51,29 @@ struct Agent {
     link: Rc<Link>,
     model: Rc<Model>,
     session: Session,
-    /// The clock of the session began here.
+    /// The origin of the session's clock.
     began: Instant,
     connection: Option<Connection>,
-    /// What was known when somebody asked last.
+    /// The last snapshot, and when it was taken.
     known: Option<(Instant, Mib)>,
-    /// A weight was written since, or there was a reload. What is known stays, for roles may be slow to tell more.
+    /// A weight was written or a reload happened since the snapshot. It is kept, because roles may be slow to respond.
     is_stale: bool,
     failover: Source<Reply>,
     balancer: Source<Reply>,
-    /// When something happened last.
+    /// The time of the last event.
     changed_at: Instant,
     /// Weights that the master has tested, by transaction.
     tested: HashMap<u32, Vec<Weight>>,
     transitions: Transitions,
     waiting: VecDeque<(Instant, Trap)>,
-    /// Transitions of virtual routers that are unknown here: the failover role gets a configuration first.
+    /// Transitions of virtual routers that are not in our configuration yet: the failover role reloads first.
     early: Vec<(Instant, Record)>,
-    /// What has happened and was not told to managers yet, and when that is due.
+    /// Events whose traps need a newer snapshot, and when those traps are due.
     news: Vec<(Instant, Record)>,
     tells_at: Option<Instant>,
 }
 
-/// Serves the objects until it is told to stop.
+/// Serves the objects until it receives a stop.
 pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<AgentInput>) {
     let began = Instant::now();
     let session = Session::new(settings(&model), Duration::ZERO);
@@ -145,8 +145,8 @@ async fn read(connection: &mut Option<Connection>, bytes: &mut [u8]) -> io::Resu
     }
 }
 
-/// Writes, and reads while that has to wait. The master answers each notification, and does nothing else
-/// until its answer is taken.
+/// Writes, and reads while the write is blocked. The master agent responds to each notification, and does nothing else
+/// until its response is read.
 async fn write(connection: &mut Connection, bytes: &[u8], came: &mut Vec<u8>) -> io::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(connection);
     let reading = async {
@@ -165,7 +165,7 @@ impl Agent {
         self.began.elapsed()
     }
 
-    /// Does what the session wants.
+    /// Carries out the session's outputs.
     async fn act(&mut self) {
         while let Some(output) = self.session.poll_output() {
             match output {
@@ -188,7 +188,7 @@ impl Agent {
                     if matches!(written, Ok(Ok(()))) {
                         self.session.handle(Input::Received(&came), now);
                     } else {
-                        // What else is to be sent must not wait as long again.
+                        // Drop the connection, so that later writes do not time out too.
                         self.connection = None;
                         self.session.handle(Input::Lost("it does not accept messages"), now);
                     }
@@ -222,12 +222,12 @@ impl Agent {
         master::address(&self.model.global.snmp)
     }
 
-    // ---- what is known ----------------------------------------------------------------------
+    // ---- snapshots --------------------------------------------------------------------------
 
-    /// The objects, as they were a moment ago.
+    /// The objects, from the cached snapshot if it is recent enough.
     async fn mib(&mut self) -> &Mib {
         let is_current = self.known.as_ref().is_some_and(|(at, _)| {
-            // What follows from an event may take a moment.
+            // The effects of an event may take a moment to appear.
             let is_settled = *at >= self.changed_at + CHANGING;
             let limit = known_for(&self.model);
             at.elapsed() < if is_settled { limit } else { limit.min(CHANGING) }
@@ -239,7 +239,7 @@ impl Agent {
         mib
     }
 
-    /// Asks the other roles. One that does not answer in time shows what it said last.
+    /// Queries the other roles. For a role that does not respond in time, its previous state is kept.
     async fn look(&mut self) {
         let state = |role| {
             let link = Rc::clone(&self.link);
@@ -273,7 +273,7 @@ impl Agent {
 
     async fn reload(&mut self, model: Rc<Model>) {
         let before = std::mem::replace(&mut self.model, model);
-        // The roles are busy now: what they said last still counts while they are slow.
+        // The roles are busy with the reload, so keep their previous state in case they respond slowly.
         self.known = self.known.take().map(|(at, mib)| {
             (at, Mib::new(MibData { model: Rc::clone(&self.model), ..mib.world }))
         });
@@ -292,7 +292,7 @@ impl Agent {
         self.hear(FAILOVER, early.collect());
     }
 
-    // ---- questions --------------------------------------------------------------------------
+    // ---- requests ---------------------------------------------------------------------------
 
     async fn answer(&mut self, asked: &Message) {
         let values = match &asked.body {
@@ -318,7 +318,7 @@ impl Agent {
             Body::UndoSet => self.write(asked.transaction, true).await,
             Body::CleanupSet => {
                 self.tested.remove(&asked.transaction);
-                // It has no answer.
+                // CleanupSet has no response.
                 return;
             }
             _ => Err((error::PROCESSING, 0)),
@@ -326,7 +326,7 @@ impl Agent {
         self.session.answer(asked, values);
     }
 
-    /// Whether these values can be written: only weights of real servers can.
+    /// Handles TestSet: only the weights of real servers are writable.
     async fn test(
         &mut self,
         transaction: u32,
@@ -348,7 +348,7 @@ impl Agent {
         Ok(Vec::new())
     }
 
-    /// Writes what was tested, or what was there before.
+    /// Writes the tested weights, or with `undo` the previous ones.
     async fn write(&mut self, transaction: u32, undo: bool) -> Result<Vec<VarBind>, (u16, u16)> {
         for (weight, index) in self.tested.get(&transaction).into_iter().flatten().zip(1..) {
             if !weight.order(&self.link, undo).await {
@@ -362,8 +362,8 @@ impl Agent {
 
     // ---- notifications ----------------------------------------------------------------------
 
-    /// Something has happened in a role. What Keepalived's MIB says of virtual routers is in the event;
-    /// the rest is looked up, once for all that happens in a moment.
+    /// Handles the events of a role. Keepalived's traps for virtual routers need only the event. Other traps need a
+    /// snapshot, which is taken once for a burst of events.
     fn hear(&mut self, role: &'static str, mut events: Vec<Record>) {
         self.changed_at = Instant::now();
         let wanted = &self.model.global.snmp;
@@ -391,7 +391,7 @@ impl Agent {
         }
     }
 
-    /// Sends what had to be looked up. What a slow role has not told of yet waits.
+    /// Sends the traps that need a snapshot. Events that are newer than a slow role's last response stay queued.
     async fn tell(&mut self) {
         self.look().await;
         let roles = [&self.failover, &self.balancer];
@@ -404,7 +404,7 @@ impl Agent {
         traps.into_iter().for_each(|trap| self.notify(trap));
     }
 
-    /// Sends a notification, or keeps it until the master is there again.
+    /// Sends a notification, or queues it until the master agent is available again.
     fn notify(&mut self, trap: Trap) {
         if self.session.is_open() {
             return self.session.notify(&trap.name, trap.values);
@@ -424,12 +424,12 @@ impl Agent {
         }
     }
 
-    /// The role stops: with the whole daemon, or because the configuration wants no SNMP any more.
+    /// Stops the role: with the whole daemon, or because the configuration no longer enables SNMP.
     async fn end(&mut self) {
         let others = [self.link.connect(FAILOVER).await, self.link.connect(BALANCER).await];
         let stops = others.iter().all(|other| matches!(other, Ok(None)));
         if stops && self.model.global.snmp.traps {
-            // What the others have said last counts: they have gone.
+            // The other roles have exited, so use their last known state.
             if self.known.is_none() {
                 self.look().await;
             }
@@ -448,7 +448,7 @@ fn known_for(model: &Model) -> Duration {
     intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(KNOWN_FOR)
 }
 
-/// The first objects of each range: of some one, of the others as many as are wanted, by turns.
+/// The objects of a GetBulk: one for each range in `once`, and `repetitions` interleaved ones for each in `repeaters`.
 fn bulk(mib: &Mib, once: &[Range], often: &[Range], repetitions: usize) -> Vec<VarBind> {
     let mut found: Vec<_> = once.iter().map(|range| mib.next(range)).collect();
     let mut ranges = often.to_vec();

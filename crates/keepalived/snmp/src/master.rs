@@ -10,22 +10,21 @@ use keepalived_conf::model::global::Snmp;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-/// Where `snmpd` listens unless it is told otherwise.
+/// The default socket of `snmpd`.
 const DEFAULT: &str = "unix:/var/agentx/master";
 /// The usual port of a master agent (RFC 2741, 8.1.1).
 const PORT: u16 = 705;
-/// A connection by TCP has so long to be made.
+/// Timeout for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection, by whatever way.
+/// A connection over a unix or TCP socket.
 pub(crate) type Connection = Box<dyn Stream>;
 
-/// What can be read and written.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// Its address, for messages.
+/// The master agent's configured address.
 pub(crate) fn address(snmp: &Snmp) -> &str {
     snmp.socket.as_deref().unwrap_or(DEFAULT)
 }
@@ -38,10 +37,10 @@ pub fn master_socket(snmp: &Snmp) -> Option<PathBuf> {
     path.starts_with('/').then(|| Path::new(path).to_owned())
 }
 
-/// Connects.
+/// Connects to the master agent.
 ///
 /// # Errors
-/// Why it is not there, in words.
+/// The reason why it is unavailable.
 pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, String> {
     if master_socket(snmp).is_some() {
         let stream =
@@ -64,7 +63,7 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
     }
 }
 
-/// An address of TCP as `snmpd` has it, where the host or the port may be left out.
+/// Parses a TCP address in the syntax of `snmpd`, where the host or the port may be omitted.
 fn host_and_port(address: &str) -> Option<String> {
     let address = address.to_ascii_lowercase();
     let (place, here) = match address.split_once(':') {

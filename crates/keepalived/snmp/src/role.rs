@@ -24,23 +24,23 @@ pub(crate) const FAILOVER: &str = "failover";
 /// The role of the virtual servers.
 pub(crate) const BALANCER: &str = "balancer";
 
-/// News that wait for the agent.
+/// Capacity of the agent's input queue.
 const QUEUE: usize = 256;
-/// What happened so long before this role started is news: others started earlier.
+/// At the first start, events up to this age are reported, because the other roles start earlier.
 const NEWS: Duration = Duration::from_secs(10);
-/// The same after a crash or an upgrade: what is older, the process before this one has told.
+/// The same limit after a crash or an upgrade: the previous process has reported older events.
 const MISSED: Duration = Duration::from_secs(1);
-/// The agent has so long to tell managers that the daemon stops.
+/// Time for the agent to send the shutdown traps.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Runs the role until it is told to stop.
+/// Runs the role until it receives a stop.
 ///
 /// # Errors
-/// The event loop failed, or the configuration is none.
+/// The event loop failed, or the configuration is invalid.
 pub fn run(inherited: Inherited) -> io::Result<()> {
     let Inherited { launch, configuration, channel, .. } = inherited;
     if launch.release {
-        // It leaves nothing behind.
+        // This role has nothing to clean up.
         return Ok(());
     }
     let link = Rc::new(Link::new(channel.try_clone()?));
@@ -78,7 +78,7 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
         while let Some(order) = frame.next_supervisor_command() {
             match order {
                 RoleCommand::Stop => {
-                    // What it still has to say, it looks up through this loop.
+                    // The loop keeps running, because the agent's last queries go through it.
                     tokio::task::spawn_local(inform(tell.clone(), AgentInput::Stop));
                     ends_at.get_or_insert(Instant::now() + FAREWELL);
                 }
@@ -109,18 +109,18 @@ async fn wait_until(time: Option<Instant>) {
     }
 }
 
-/// Tells the agent, which may be busy.
+/// Sends an input to the agent, which may be busy.
 async fn inform(tell: Sender<AgentInput>, what: AgentInput) {
-    // It has ended otherwise.
+    // Fails only if the agent has already ended.
     let _ = tell.send(what).await;
 }
 
-/// Passes on what happens in a role, and what had happened there no longer than `age` ago.
+/// Forwards a role's events, starting with past ones that are at most `age` old.
 async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<AgentInput>) {
     let started = control::Timestamp::now();
     let (mut news, mut events) = Events::of(&link, role, 0).await;
     if news.is_empty() {
-        // A role that is not there yet, as in an upgrade, brings its history with it.
+        // A role that is not running yet, as in an upgrade, sends its history when it starts.
         news = events.next(&link).await;
     }
     news.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);

@@ -6,20 +6,20 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, timeout};
 
-/// What a role said last is shown until it has not answered for so long: it hangs, and another node has
-/// taken over.
+/// A role's last state is shown until it has not responded for this long. By then it hangs, and another node has taken
+/// over.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What a role says of its state: nothing if it does not run, an error if there is no answer.
+/// A role's state: `None` if it is not running, an error if it does not respond.
 type QueryResult<T> = Result<Option<T>, ()>;
 
-/// The questions to one role.
+/// The queries to one role.
 pub(crate) struct Source<T> {
-    /// One whose answer was not taken yet, and when it was asked.
+    /// The query whose response was not taken yet, and when it was sent.
     open: Option<(Instant, JoinHandle<QueryResult<T>>)>,
-    /// What has happened until then is in its last answer.
+    /// The last response includes all events up to this time.
     told_until: Option<Instant>,
-    /// Since when it has not answered.
+    /// Since when the role has not responded.
     silent: Option<Instant>,
 }
 
@@ -28,8 +28,7 @@ impl<T: 'static> Source<T> {
         Self { open: None, told_until: None, silent: None }
     }
 
-    /// The newest answer that there is within `patience`. A role that has been silent for too long is as one that
-    /// does not run.
+    /// The newest response that arrives within `wait`. A role that has been silent for too long counts as not running.
     pub(crate) async fn ask(
         &mut self,
         question: impl Future<Output = QueryResult<T>> + 'static,
@@ -41,7 +40,7 @@ impl<T: 'static> Source<T> {
             self.open = Some((Instant::now(), spawn_local(question)));
             self.hear(&mut newest).await;
         };
-        // What is not answered by then stays open.
+        // A query without a response by then stays pending.
         let _ = timeout(patience, asking).await;
         if newest.is_err() && self.silent.get_or_insert_with(Instant::now).elapsed() >= SILENCE {
             self.told_until = Some(Instant::now());
@@ -50,12 +49,12 @@ impl<T: 'static> Source<T> {
         newest
     }
 
-    /// Whether its last answer has what happened at this time.
+    /// Whether the last response includes the events up to this time.
     pub(crate) fn has_told(&self, time: Instant) -> bool {
         self.told_until >= Some(time)
     }
 
-    /// Waits for the answer to the open question.
+    /// Waits for the response to the pending query.
     async fn hear(&mut self, newest: &mut QueryResult<T>) {
         if let Some((asked, question)) = &mut self.open
             && let Ok(Ok(answer)) = question.await
@@ -76,7 +75,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_role_is_not_taken_for_one_that_hangs() {
         let (mut source, began) = (Source::new(), Instant::now());
-        // A manager asks once a minute; the role answers with the seconds that it took.
+        // A manager polls once a minute; the role responds with the seconds that it took.
         let mut ask = async |seconds| {
             sleep(Duration::from_secs(60)).await;
             let question = async move {

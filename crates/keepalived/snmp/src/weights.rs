@@ -15,9 +15,9 @@ use crate::role::BALANCER;
 pub(crate) struct Weight {
     virtual_server: String,
     real_server: String,
-    /// `None`: its own again.
+    /// `None` clears the override.
     weight: Option<u32>,
-    /// What an operator had ordered before.
+    /// The previous weight override.
     before: Option<u32>,
 }
 
@@ -27,8 +27,8 @@ impl Weight {
             Some(Override::Weight { weight }) => Some(weight),
             _ => None,
         };
-        // A manager has no other way to end the order, and to let checks and the file count again.
-        // But 0 must last when a check that has set it recovers.
+        // Writing the server's own weight clears the override: a manager has no other way to let checks and the
+        // configuration apply again. But a weight of 0 must persist when a check that set it recovers.
         let is_own = weight == server.own_weight()
             && (weight > 0 || server.weight.configured == 0)
             && (before.is_some() || server.order.is_none());
@@ -36,7 +36,7 @@ impl Weight {
         Self { virtual_server: of.name.clone(), real_server: server.name.clone(), weight, before }
     }
 
-    /// Gives the order, or the one before it; whether the balancer carried it out.
+    /// Sets the override, or with `undo` the previous one. Returns whether the balancer applied it.
     pub(crate) async fn order(&self, link: &Link, undo: bool) -> bool {
         self.set(link, if undo { self.before } else { self.weight }).await.is_some()
     }

@@ -43,7 +43,8 @@ const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 const FILE_MODE: u32 = 0o640;
 /// Prefix of the project's crate names.
 const OURS: &str = "standfast";
-/// Room for lines that the receiver has not read yet. The usual buffer is full long before its queue is.
+/// Size of the send buffer, for lines that the receiver has not read yet. The default buffer fills long before the
+/// receiver's queue.
 const UNREAD: usize = 4 << 20;
 /// LOG_DAEMON.
 const DEFAULT_FACILITY: u8 = 3;
@@ -53,7 +54,7 @@ const DEFAULT_FACILITY: u8 = 3;
 pub struct Settings {
     /// The name in syslog and the journal, such as `Keepalived_vrrp`.
     pub ident: String,
-    /// Level of detail: 0 normal, 1 details, 2 and more even more.
+    /// Level of detail: 0 normal, 1 debug, 2 or more trace.
     pub detail: u8,
     /// To standard error, in Keepalived's format `Sat Nov 21 12:01:20 2026: text`. If standard
     /// error is the journal (started by systemd), to the journal with priorities instead.
@@ -127,7 +128,7 @@ pub fn install(settings: Settings) -> io::Result<&'static Logger> {
     Ok(logger)
 }
 
-/// Sets the level of detail: 0 normal, 1 details, 2 and more even more.
+/// Sets the level of detail: 0 normal, 1 debug, 2 or more trace.
 pub fn set_detail(detail: u8) {
     log::set_max_level(match detail {
         0 => LevelFilter::Info,
@@ -172,8 +173,8 @@ impl Logger {
         })
     }
 
-    /// Sends a line to all destinations. Returns whether each accepted it. A syslog that does not run, as in a
-    /// container, counts only if it is the only one.
+    /// Sends a line to all destinations. Returns whether each accepted it. An absent syslog, as in a container, counts
+    /// as a failure only if it is the only destination.
     fn deliver(
         &self,
         level: Level,
@@ -260,7 +261,7 @@ impl Datagrams {
     fn open(to: Protocol) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        // Without the privilege the system's maximum holds.
+        // Without the privilege, the system's maximum applies.
         let _ = setsockopt(&socket, sockopt::SndBufForce, &UNREAD)
             .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &UNREAD));
         Ok(Self { socket, to })
@@ -276,7 +277,7 @@ fn write_now(sink: impl AsFd, bytes: &[u8]) -> bool {
     write_within(sink, bytes, Duration::ZERO)
 }
 
-/// Writes until the reader takes nothing for so long. Returns whether all was written.
+/// Writes until the reader stalls for `timeout`. Returns whether everything was written.
 pub fn write_within(sink: impl AsFd, bytes: &[u8], patience: Duration) -> bool {
     let sink = sink.as_fd();
     let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::NONE);

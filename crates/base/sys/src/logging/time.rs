@@ -10,7 +10,7 @@ use crate::ffi::zeroed;
 /// A local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Local {
-    /// 2026
+    /// The full year, such as 2026.
     pub year: i32,
     /// 1 to 12
     pub month: u8,
@@ -86,7 +86,7 @@ pub fn local_time_micros(micros: u64) -> String {
     format!("{}.{:06} {}", time.strftime("%a %b %e %T"), micros % 1_000_000, time.year)
 }
 
-/// Seconds since 1970 in local time, as RFC 3164 wants it: `Nov 21 12:01:20`.
+/// Seconds since 1970 in local time, in the format of RFC 3164: `Nov 21 12:01:20`.
 pub fn syslog_time(seconds: u64) -> String {
     thread_local! {
         /// Caches the last second, because each line of an access log needs this text.
@@ -104,9 +104,9 @@ pub fn syslog_time(seconds: u64) -> String {
 
 fn broken_down(seconds: u64) -> libc::tm {
     let seconds = seconds.try_into().unwrap_or(0);
-    // SAFETY: a struct of integers and a pointer, for which null is a value.
+    // SAFETY: a struct of integers and a pointer, for which null is valid.
     let mut time: libc::tm = unsafe { zeroed() };
-    // SAFETY: pointers to live locals. (The C library reads TZ: nobody here calls `setenv`.)
+    // SAFETY: pointers to live locals. (The C library reads TZ, but this program never calls `setenv`.)
     unsafe { libc::localtime_r(&raw const seconds, &raw mut time) };
     time
 }

@@ -8,8 +8,8 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// Waits for the reader, and sees to it that other writers do not: like HAProxy it sets `O_NONBLOCK` at its first write,
-/// except on a terminal.
+/// A writer that waits for the reader, but keeps other writers from blocking: like HAProxy, it sets `O_NONBLOCK` at its
+/// first write, except on a terminal.
 #[derive(Debug)]
 pub struct Unblocked<F> {
     sink: F,
@@ -17,7 +17,7 @@ pub struct Unblocked<F> {
 }
 
 impl<F> Unblocked<F> {
-    /// Changes nothing yet: a daemon may still have the descriptors of who has started it.
+    /// Does not set the flag yet, because a daemon may still share the descriptors of the process that started it.
     pub fn new(sink: F) -> Self {
         Self { sink, has_written: false }
     }

@@ -12,9 +12,9 @@ use std::time::Duration;
 use super::spawn::{self, Birth};
 use super::{Child, Command, SpawnError, Step};
 
-/// How long a caller waits for `execve`, which also tells why a program cannot be executed.
+/// How long a caller waits for the result of `execve`.
 const EXEC_TIMEOUT: Duration = Duration::from_millis(200);
-/// The same while another program hangs there: there may be many more on the same file system.
+/// The timeout while another program hangs in `execve`: many more may be on the same file system.
 const SHORT_EXEC_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Stack of a thread: a locked process keeps all of it in memory.
@@ -23,8 +23,8 @@ const STACK: usize = 256 << 10;
 type Task = Box<dyn FnOnce() + Send>;
 
 thread_local! {
-    /// The threads that start programs for this one: they have its namespaces, capabilities and scheduling, and
-    /// end with it, as programs with a death signal then do.
+    /// The threads that start programs for this thread. They share its namespaces, capabilities and scheduling, and
+    /// exit with it, which triggers the death signals of their programs.
     static STARTERS: Owner = Owner::default();
 }
 
@@ -42,7 +42,7 @@ impl Drop for Owner {
 struct Starters {
     work: Mutex<Work>,
     news: Condvar,
-    /// Programs that hang in `execve`: their callers have gone on.
+    /// Programs that hang in `execve` and whose callers have stopped waiting.
     hanging: AtomicIsize,
 }
 
@@ -63,10 +63,10 @@ pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
     let (known, ours) = (birth.clone(), starters.clone());
     let start = move || {
         let result = spawn::spawn(&command, &known);
-        // Its pipes end with the program.
+        // Close our copies of its pipes, so that they reach end of file when the program exits.
         drop(command);
         match result {
-            // The caller waits for it.
+            // The caller is still waiting.
             Some(result) => drop(tell.send(result)),
             None => drop(ours.hanging.fetch_sub(1, Ordering::Relaxed)),
         }
@@ -91,7 +91,7 @@ pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
 }
 
 impl Starters {
-    /// Runs a task on an idle thread, or on another one.
+    /// Runs a task on an idle thread, or on a new one.
     fn run(self: &Arc<Self>, task: Task) -> io::Result<()> {
         let mut work = self.work();
         if work.idle <= work.tasks.len() {

@@ -29,8 +29,8 @@ impl Lifeline {
         Ok(Self([reading, writing]))
     }
 
-    /// Starts a child that gets SIGTERM when we end or drop it; a later process with its number does not.
-    /// The command must pass no descriptors above 2: they might take the numbers of the pipe.
+    /// Starts a child that gets SIGTERM when this process exits or drops it; a later process with the same pid does
+    /// not. The command must pass no descriptors above 2: they might take the numbers of the pipe.
     ///
     /// # Errors
     /// As [`Command::spawn_aside`].
@@ -43,7 +43,8 @@ impl Lifeline {
     }
 }
 
-/// Runs in the new process, once it has its user: the signal is sent with the rights of the one who asks for it.
+/// Runs in the new process after it has changed its user, because the signal is sent with the credentials of the
+/// process that requested it.
 pub(super) fn tie(ends: [RawFd; 2], pid: c_int) -> Result<(), c_int> {
     let settings =
         [(libc::F_SETOWN, pid), (F_SETSIG, libc::SIGTERM), (libc::F_SETFL, libc::O_ASYNC)];
@@ -68,13 +69,13 @@ mod tests {
     fn a_child_that_waits_for_its_program_is_terminated_too() {
         let program = tempfile::NamedTempFile::new().unwrap();
         program.as_file().set_permissions(Permissions::from_mode(0o700)).unwrap();
-        // Others who open a file with a lease wait. Its holder gets a signal: one that is ignored.
+        // Opening a leased file blocks. The lease holder gets a signal, so choose one that is ignored.
         for (command, value) in [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK)] {
             // SAFETY: our own descriptor, and no pointers.
             errno(unsafe { libc::fcntl(program.as_raw_fd(), command, value) }).unwrap();
         }
         let mut child = Lifeline::new().unwrap().spawn_aside(Command::new(program.path())).unwrap();
-        // One without a lifeline hangs too, and must not hold that of the first.
+        // A child without a lifeline hangs too, and must not keep the first child's lifeline open.
         let mut other = Command::new(program.path()).spawn_aside().unwrap();
         child.lifeline = None;
         assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGTERM));

@@ -59,7 +59,7 @@ pub fn name_of(pid: u32) -> Option<String> {
     Some(name.trim_end().to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Whether a process of this name lives in our network namespace. It needs no privileges.
+/// Whether a process of this name runs in our network namespace. It needs no privileges.
 pub fn runs_here(name: &str) -> bool {
     // Only its owner may read `ns/net` of a process. The files in `net` have other inodes in each namespace too.
     let network = |pid| std::fs::metadata(format!("/proc/{pid}/net/dev")).ok().map(|it| it.ino());
@@ -68,7 +68,7 @@ pub fn runs_here(name: &str) -> bool {
     pids.any(|pid| name_of(pid).as_deref() == Some(name) && network(pid) == Some(ours))
 }
 
-/// Where a program without a slash in its name is, in a `$PATH`; else its name.
+/// Searches `path` (a `$PATH`) for a program. Returns the name itself if it contains a slash or is not found.
 pub fn in_path(name: &str, path: &OsStr) -> PathBuf {
     let mut all = std::env::split_paths(path).map(|folder| folder.join(name));
     let found = if name.contains('/') { None } else { all.find(|file| file.is_file()) };
@@ -80,12 +80,12 @@ pub fn parent_of(pid: u32) -> Option<u32> {
     Some(Stat::open(pid)?.read()?.parent)
 }
 
-/// Whether a signal (SIGSTOP) or a debugger holds a process.
+/// Whether a process is stopped by a signal (SIGSTOP) or a debugger.
 pub fn is_held(pid: u32) -> bool {
     Stat::open(pid).and_then(|stat| stat.read()).is_some_and(|now| matches!(now.state, b'T' | b't'))
 }
 
-/// The process at the other end of a connection: who listens there.
+/// The pid of the listening process at the other end of a unix connection.
 pub fn at_other_end(connection: impl AsFd) -> Option<u32> {
     let credentials = getsockopt(&connection, PeerCredentials).ok()?;
     u32::try_from(credentials.pid()).ok().filter(|pid| *pid > 0)
@@ -94,9 +94,7 @@ pub fn at_other_end(connection: impl AsFd) -> Option<u32> {
 /// The user and groups that run the program.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Credentials {
-    /// User id.
     pub uid: u32,
-    /// Group id.
     pub gid: u32,
     /// Supplementary groups; empty clears them.
     pub groups: Vec<u32>,
@@ -108,16 +106,14 @@ pub enum Stdio {
     /// /dev/null.
     #[default]
     Null,
-    /// Ours.
     Inherit,
-    /// This descriptor.
     Descriptor(OwnedFd),
 }
 
 /// The program's process group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Group {
-    /// Ours: Ctrl-C in the terminal reaches it too.
+    /// This process's group, so that Ctrl-C in the terminal reaches the program too.
     Inherit,
     /// A new one, for [`Child::signal_group`].
     #[default]
@@ -201,14 +197,14 @@ impl Command {
         self
     }
 
-    /// Removes an environment variable. It gets our others, without [`REMOVED_VARIABLES`].
+    /// Removes an environment variable. The program inherits all others except [`REMOVED_VARIABLES`].
     #[must_use]
     pub fn env_remove(mut self, name: impl Into<OsString>) -> Self {
         self.removed_variables.push(name.into());
         self
     }
 
-    /// It gets [`REMOVED_VARIABLES`] too: it is no script, but takes our place.
+    /// Passes [`REMOVED_VARIABLES`] too, for a program that replaces this one and is not a script.
     #[must_use]
     pub fn keeps_variables(mut self) -> Self {
         self.removed_variables
@@ -216,7 +212,7 @@ impl Command {
         self
     }
 
-    /// Sets an environment variable, in place of ours of that name.
+    /// Sets an environment variable, overriding an inherited one.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         let name = name.into();
@@ -224,28 +220,25 @@ impl Command {
         self.env_remove(name)
     }
 
-    /// It gets these environment variables (`NAME=VALUE`) and none of ours.
+    /// Replaces the whole environment with these variables (`NAME=VALUE`).
     #[must_use]
     pub fn variables<S: Into<OsString>>(mut self, all: impl IntoIterator<Item = S>) -> Self {
         self.variables = Some(all.into_iter().map(Into::into).collect());
         self
     }
 
-    /// Standard input.
     #[must_use]
     pub fn stdin(mut self, stdio: Stdio) -> Self {
         self.stdio[0] = stdio;
         self
     }
 
-    /// Standard output.
     #[must_use]
     pub fn stdout(mut self, stdio: Stdio) -> Self {
         self.stdio[1] = stdio;
         self
     }
 
-    /// Standard error.
     #[must_use]
     pub fn stderr(mut self, stdio: Stdio) -> Self {
         self.stdio[2] = stdio;
@@ -259,15 +252,14 @@ impl Command {
         self
     }
 
-    /// Its process group.
     #[must_use]
     pub fn group(mut self, group: Group) -> Self {
         self.group = group;
         self
     }
 
-    /// Sends it this signal when the thread that started it ends for any reason. The kernel forgets this if the
-    /// program gains capabilities.
+    /// Sends it this signal when the thread that started it ends for any reason. The kernel clears this if the program
+    /// gains capabilities.
     #[must_use]
     pub fn die_with_parent(mut self, signal: i32) -> Self {
         self.death_signal = Some(signal);
@@ -281,7 +273,7 @@ impl Command {
         self
     }
 
-    /// Blocks these signals from the first moment on, for a program that reads them when it is ready.
+    /// Starts the program with these signals blocked, so that it can read them when it is ready.
     #[must_use]
     pub fn blocking(mut self, signals: &'static [Signal]) -> Self {
         self.blocked = signals;
@@ -295,14 +287,14 @@ impl Command {
         self
     }
 
-    /// The kernel may end it for want of memory like any other process, even if it spares us.
+    /// Removes the protection from the OOM killer that the program would inherit.
     #[must_use]
     pub fn gives_way(mut self) -> Self {
         self.gives_way = true;
         self
     }
 
-    /// It gets our limits and scheduling as they are now, not those of our start.
+    /// Passes on our current limits and scheduling instead of the original ones.
     #[must_use]
     pub fn keeps_limits(mut self) -> Self {
         self.keeps_limits = true;
@@ -314,14 +306,13 @@ impl Command {
     /// # Errors
     /// The failed step and its error; no process is left.
     pub fn spawn(&self) -> Result<Child, SpawnError> {
-        // Nobody else can take the process.
+        // No other thread can take the process.
         let stolen = || Err(SpawnError::new(Step::Process, io::ErrorKind::NotFound.into()));
         spawn::spawn(self, &spawn::Birth::default()).unwrap_or_else(stolen)
     }
 
-    /// Starts a program whose file may not answer (a network file system, a virus scanner): returns after
-    /// `execve`, or after a moment without it. A file that cannot be executed after all ends the process with
-    /// status 127.
+    /// Starts a program whose file may hang (a network file system, a virus scanner). Returns after `execve`, or after
+    /// a short timeout. If `execve` fails later, the process exits with status 127.
     ///
     /// # Errors
     /// As [`Self::spawn`].
@@ -363,17 +354,17 @@ fn c_string(string: &OsStr) -> Result<CString, SpawnError> {
 pub enum Step {
     /// Our preparations: a zero byte in an argument, no descriptor left, an invalid number.
     Prepare,
-    /// Making the process.
+    /// Creating the process.
     Process,
     /// Setting its process group.
     Group,
-    /// Its descriptors.
+    /// Passing its descriptors.
     Descriptors,
     /// Setting its group ids.
     Groups,
     /// Setting its user id.
     User,
-    /// Setting the signal for the parent's end, or the parent has ended meanwhile.
+    /// Setting the parent-death signal, or the parent has exited meanwhile.
     Parent,
     /// `execve`: the file, its permissions, its interpreter.
     Execute,
@@ -411,9 +402,7 @@ impl fmt::Display for Step {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {step}: {source}")]
 pub struct SpawnError {
-    /// A process that we started.
     pub step: Step,
-    /// Why.
     pub source: io::Error,
 }
 
@@ -453,15 +442,15 @@ impl Child {
         self.status.is_some() || is_readable(self)
     }
 
-    /// Whether it has begun to end, and so does nothing any more. No event tells that, and the end itself does not
-    /// come while one of its threads waits for a disk.
+    /// Whether the process has started to exit, and so does no more work. No event reports this, and the exit does not
+    /// complete while one of its threads waits for a disk.
     pub fn is_ending(&mut self) -> bool {
         // `PF_EXITING`, and `PF_SIGNALED`: a core dump comes before the exit, and waits for all threads too.
         const ENDING: u32 = 0x4 | 0x400;
         if self.stat.is_none() {
             self.stat = Stat::open(self.id());
         }
-        // The /proc of another namespace has another process by this number.
+        // If /proc belongs to another pid namespace, this pid is a different process.
         let now = self.stat.as_ref().and_then(Stat::read);
         now.is_some_and(|now| now.flags & ENDING != 0 && now.parent == std::process::id())
     }
@@ -514,8 +503,8 @@ impl Child {
         gone_is_fine(check(if result < 0 { -1 } else { 0 }))
     }
 
-    /// Signals its first thread. Such a signal does not merge with one of the same number that somebody has sent to the
-    /// process, so both senders are seen. Nothing is sent after it was reaped.
+    /// Signals its first thread. Such a signal is not merged with the same signal sent to the whole process, so both
+    /// senders are seen. Nothing is sent after it was reaped.
     ///
     /// # Errors
     /// Not permitted, or an invalid signal.

@@ -23,8 +23,8 @@ pub(super) const VARIABLES: [&str; 2] = ["STANDFAST_PREDECESSOR", "STANDFAST_PRO
 /// Where this program's file was at the start.
 static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
-/// Remembers where this program's file is. Call this first: the path may be relative to the current
-/// directory, and the kernel's own answer follows a file that is renamed.
+/// Records the path of this program's file. Call this first: the path may be relative to the current directory, and
+/// `/proc/self/exe` follows a file that is renamed.
 pub fn remember_program() {
     let handed_on = std::env::var_os(VARIABLES[1]).map(PathBuf::from);
     if let Some(path) = handed_on.or_else(called).or_else(|| fs::read_link(ITSELF).ok()) {
@@ -32,8 +32,7 @@ pub fn remember_program() {
     }
 }
 
-/// The path by which this program was called, which may be a symbolic link, if it leads here. (A name
-/// can be anything.)
+/// The path in `argv[0]`, which may be a symbolic link, if it refers to this program. (`argv[0]` can be anything.)
 fn called() -> Option<PathBuf> {
     let name = std::env::args_os().next()?;
     let leads_here =
@@ -61,7 +60,7 @@ pub fn installed() -> io::Result<PathBuf> {
     Ok(path.clone())
 }
 
-/// Whether another file has taken the place of this program's.
+/// Whether this program's file has been replaced.
 pub fn is_outdated() -> bool {
     installed().is_ok_and(|path| file(&path) != file(ITSELF.as_ref()))
 }
@@ -103,8 +102,8 @@ pub fn replace(command: &Command, message: BorrowedFd<'_>, kept: &[BorrowedFd<'_
 /// The message of the program that has [replaced](replace) itself by this one. Only the first call
 /// gets it.
 ///
-/// A script in between may have cleared the environment (`env -i`). The message is then found if it is a memfd of this
-/// name: else the processes of the program before would go on beside ours.
+/// A wrapper script may have cleared the environment (`env -i`). The message is then found as a memfd of this name.
+/// Otherwise the previous program's processes would keep running alongside ours.
 pub fn predecessor(memfd: &str) -> Option<OwnedFd> {
     let number = std::env::var_os(VARIABLES[0]).or_else(|| {
         let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));

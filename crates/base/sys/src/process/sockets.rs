@@ -10,9 +10,9 @@ use nix::sys::socket::sockopt::AcceptConn;
 /// Copies of the sockets on which a process listens.
 ///
 /// # Errors
-/// It is gone, we may not trace it, or Linux is older than 5.6.
+/// The process has exited, we may not trace it, or Linux is older than 5.6.
 pub fn listening_sockets(pid: u32) -> io::Result<Vec<OwnedFd>> {
-    // SAFETY: the call takes numbers alone.
+    // SAFETY: no pointers.
     let process = Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
     // SAFETY: the descriptor is new, so it has no other owner.
     let process = unsafe { OwnedFd::from_raw_fd(process as RawFd) };
@@ -20,7 +20,7 @@ pub fn listening_sockets(pid: u32) -> io::Result<Vec<OwnedFd>> {
     for entry in std::fs::read_dir(format!("/proc/{pid}/fd"))? {
         let name = entry?.file_name();
         let Some(number) = name.to_str().and_then(|it| it.parse::<RawFd>().ok()) else { continue };
-        // SAFETY: the call takes numbers alone.
+        // SAFETY: no pointers.
         let copy = unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), number, 0) };
         let copy = match Errno::result(copy) {
             // It was closed meanwhile.

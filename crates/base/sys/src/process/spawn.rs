@@ -45,7 +45,7 @@ mod number {
 pub(super) struct Birth {
     pid: AtomicI32,
     pidfd: AtomicI32,
-    /// Somebody has the process: its descriptor, and the duty to wait for it.
+    /// A caller owns the process: it has the pidfd and must reap it.
     taken: AtomicBool,
 }
 
@@ -57,7 +57,7 @@ impl Default for Birth {
 }
 
 impl Birth {
-    /// The process, once; `None` also before there is one.
+    /// Takes the process. `None` if it does not exist yet or was already taken.
     pub(super) fn take(&self) -> Option<Child> {
         let (pid, pidfd) = (self.pid.load(Ordering::Acquire), self.pidfd.load(Ordering::Acquire));
         if pid <= 0 || pidfd < 0 || self.taken.swap(true, Ordering::AcqRel) {
@@ -85,7 +85,7 @@ struct Plan<'a> {
     floor: RawFd,
     credentials: Option<&'a Credentials>,
     limits: Option<&'a Remembered>,
-    /// The program shall not be spared as we are when memory is short.
+    /// The program must not inherit our protection from the OOM killer.
     gives_way: bool,
     group: Group,
     death_signal: Option<c_int>,
@@ -99,7 +99,7 @@ struct Plan<'a> {
     failed_errno: AtomicI32,
 }
 
-/// Starts a program; returns after `execve`. `None`: somebody has taken the process meanwhile.
+/// Starts a program; returns after `execve`. `None`: another thread has taken the process meanwhile.
 pub(super) fn spawn(command: &Command, birth: &Birth) -> Option<Result<Child, SpawnError>> {
     try_spawn(command, birth).transpose()
 }
@@ -191,11 +191,10 @@ fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
         libc::pthread_sigmask(libc::SIG_SETMASK, &raw const all, &raw mut before);
     }
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_PIDFD | libc::SIGCHLD;
-    // SAFETY: the new process runs `child` on `stack` (which grows down from its end) and shares
-    // our memory. This thread is suspended until it has ended or executed a program, so that
-    // `stack` and `plan` live long enough and nobody else uses them. `child` keeps the rules that
-    // the module's documentation lists. With CLONE_PIDFD the next argument is where the kernel
-    // writes the descriptor.
+    // SAFETY: the new process runs `child` on `stack` (which grows down from its end) and shares our memory. This
+    // thread is suspended until it has ended or executed a program, so that `stack` and `plan` live long enough and
+    // nothing else uses them. `child` keeps the rules that the module's documentation lists. With CLONE_PIDFD the next
+    // argument is where the kernel writes the descriptor.
     let pid = check(unsafe {
         libc::clone(
             child,
@@ -254,7 +253,7 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         stop_being_spared();
     }
     try_step!(Step::Descriptors, place_descriptors(plan));
-    // Not before: all descriptors below the old limit may be in use until `execve`.
+    // Not earlier: all descriptors below the old limit may be in use until `execve`.
     if let Some(limits) = plan.limits {
         limits.restore();
     }
@@ -315,7 +314,7 @@ fn default_signal_actions() {
     }
 }
 
-/// What a script starts may live on: the memory that it takes must not cost others their lives.
+/// Processes that a script starts may keep running, and the OOM killer must not kill others because of their memory.
 fn stop_being_spared() {
     // SAFETY: both pointers are to constants, the second one with its length. An error is ignored: nothing depends on it.
     unsafe {
@@ -376,7 +375,8 @@ fn change_groups(credentials: &Credentials) -> Result<(), c_int> {
 }
 
 fn change_user(uid: u32) -> Result<(), c_int> {
-    // SAFETY: no pointers. The kernel takes ambient capabilities away only from those who leave root.
+    // SAFETY: no pointers. The kernel clears ambient capabilities only when a process changes from root to another
+    // user.
     unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
     // SAFETY: no pointers.
     call_errno(unsafe { libc::syscall(number::SETRESUID, uid, uid, uid) })

@@ -1,7 +1,7 @@
 //! Reads `/proc/PID/stat`.
 //!
-//! An idle supervisor does nothing else. So a reading is one system call, and uses neither the heap nor the routines for
-//! text: the kernel keeps 64 kB of the program mapped around each function that runs.
+//! An idle supervisor does nothing else, so a read is one system call and uses neither the heap nor string routines:
+//! the kernel keeps 64 kB of the program mapped around each function that runs.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

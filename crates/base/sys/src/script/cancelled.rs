@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// Time between SIGTERM and SIGKILL for a check.
 pub const KILL_CHECK_AFTER: Duration = Duration::from_secs(2);
 
-/// So long after SIGTERM a check has ended, unless it hangs in the kernel.
+/// A check has exited this long after SIGTERM, unless it hangs in the kernel.
 pub const CHECK_ENDS_WITHIN: Duration = KILL_CHECK_AFTER.saturating_add(Duration::from_millis(200));
 
 /// The cancelled runs that have not ended yet, oldest first. `C` identifies a check.
@@ -23,7 +23,7 @@ struct Run<C> {
 }
 
 impl<C: PartialEq> Cancelled<C> {
-    /// A run has got SIGTERM. `id` is for [`Self::ended`].
+    /// Records a run that was sent SIGTERM. `id` is for [`Self::ended`].
     pub fn add(&mut self, id: u64, check: C, program: PathBuf, now: Instant) {
         self.0.push(Run { id, check, program, until: now + CHECK_ENDS_WITHIN });
     }

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use nix::errno::Errno;
 
-/// Links may lead to links so often.
+/// Maximum depth of nested symbolic links.
 const DEEPEST: u8 = 8;
 
 /// Why a path component is unsafe.
@@ -21,7 +21,8 @@ pub enum Weakness {
 }
 
 impl Weakness {
-    /// Those of a file or directory. In a directory with the sticky bit others can add entries, but not replace root's.
+    /// The weaknesses of a file or directory. In a directory with the sticky bit, other users can add entries, but not
+    /// replace root's.
     pub fn of(uid: u32, gid: u32, mode: u32, is_directory: bool) -> impl Iterator<Item = Self> {
         let sticky = is_directory && mode & 0o1000 != 0;
         let owner = (uid != 0).then_some(Self::OwnedBy(uid));
@@ -34,12 +35,12 @@ impl Weakness {
 /// Checks that only root can change this absolute path, or any directory or link on the way.
 ///
 /// # Errors
-/// Somebody else can, or the path cannot be examined.
+/// Another user can change it, or the path cannot be examined.
 pub(super) fn examine(path: &Path) -> io::Result<()> {
     follow(path, DEEPEST).map(drop)
 }
 
-/// The path without links, if it is root's alone.
+/// Resolves the links in a path, and fails if a user other than root can change any component.
 fn follow(path: &Path, depth: u8) -> io::Result<PathBuf> {
     let mut at = PathBuf::new();
     for part in path {

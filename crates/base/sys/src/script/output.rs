@@ -87,11 +87,11 @@ impl Output {
         }
     }
 
-    /// Leaves the pipe to a process that reads on until the last writer has closed it. A service that the script has
-    /// started in the background may write for months: without a reader it would hang, once the pipe is full.
+    /// Hands the pipe to a process that drains it until the last writer has closed it. A service that the script
+    /// started in the background may write for months, and without a reader it would block once the pipe is full.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The reader cannot be started.
     pub fn leave(mut self) -> Result<Option<Child>, SpawnError> {
         let Some(pipe) = self.pipe.take() else { return Ok(None) };
         let _ = fcntl(&pipe, FcntlArg::F_SETFL(OFlag::empty()));

@@ -1,4 +1,4 @@
-//! Real processes.
+//! Tests with real processes.
 
 mod panics;
 mod proc_events;

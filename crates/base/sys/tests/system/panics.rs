@@ -1,4 +1,4 @@
-//! Panics end the process: this program once more, which panics where nobody would notice.
+//! A panic in any thread or task ends the process. Each test runs itself again in a child process that panics.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn once_more(test: &str) -> Output {
         .unwrap()
 }
 
-/// What `panics` does in the other process ends it, with a line in the log.
+/// Asserts that running `panics` in a child process ends that process and logs the panic.
 fn ends(test: &str, panics: fn()) {
     if std::env::var_os(PLACE).is_none() {
         let output = once_more(test);
@@ -29,7 +29,7 @@ fn ends(test: &str, panics: fn()) {
     logging::install(Settings::console("test")).unwrap();
     panics::end_the_process();
     panics();
-    // What goes on as if nothing had happened ends with another status.
+    // If the panic goes unnoticed, exit with a different status.
     std::thread::sleep(Duration::from_secs(10));
     std::process::exit(0);
 }

@@ -1,4 +1,4 @@
-//! The kernel's process events, of real processes.
+//! Tests the kernel's process events with real processes.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -61,7 +61,7 @@ fn the_result_can_be_waited_for_by_descriptor() {
     let mut child = shell("exit 7").spawn().unwrap();
     assert_eq!(ended(&mut child).code(), Some(7));
     assert_eq!(child.wait().unwrap().code(), Some(7));
-    // Signals to what is gone are harmless.
+    // Signalling a reaped process is harmless.
     child.signal(SIGTERM).unwrap();
     child.signal_group(SIGTERM).unwrap();
 }
@@ -79,7 +79,7 @@ fn nothing_of_ours_leaks_into_a_program() {
     // A descriptor without close-on-exec, as a careless library would leave it.
     let (reader, _writer) = nix::unistd::pipe().unwrap();
     let text = output(Command::new("/bin/ls").args(["/proc/self/fd"]));
-    // Its three files, and the directory that it reads.
+    // The three standard descriptors, and the directory that `ls` reads.
     assert_eq!(text, "0\n1\n2\n3\n", "{}", reader.as_raw_fd());
     let blocked = sys::signals::Signals::block(&[sys::signals::Signal::Terminate]).unwrap();
     let text = output(Command::new("/bin/grep").args(["-E", "^Sig(Blk|Ign)", "/proc/self/status"]));
@@ -98,7 +98,7 @@ fn descriptors_arrive_at_their_numbers_even_crossed() {
         "cat /proc/self/fd/{a_number} /proc/self/fd/{b_number}; set -- /proc/$$/fd/*; echo $#"
     );
     let text = output(shell(&script).descriptor(a, b_number).descriptor(b, a_number));
-    // Its three files, our two, and the directory that it reads.
+    // The three standard descriptors, our two, and the directory that the shell reads.
     assert_eq!(text, "BA6\n");
 }
 
@@ -132,8 +132,8 @@ fn a_file_without_interpreter_line_needs_the_shell() {
     assert_eq!(output(Command::new(&path).args(["it"]).shell_fallback()), "got it\n");
 }
 
-/// Who executes the file waits as long as this process holds its lease, as for a file system that hangs. It tries
-/// again while a process that another test has just made holds the file open for writing.
+/// A script that holds a lease on a file, so that executing the file blocks as on a hung file system. It retries while
+/// a process that another test has just created holds the file open for writing.
 const HOLDER: &str = "$| = 1; $SIG{IO} = 'IGNORE'; open(my $file, '<', $ARGV[0]) or die; \
                       until (fcntl($file, 1024, 1)) { die $! if ++$tries > 1000; select(undef, undef, undef, 0.01) } \
                       print \"held\\n\"; sleep 60";
@@ -155,7 +155,7 @@ fn a_file_that_does_not_answer_holds_up_only_its_own_process() {
     assert_eq!(ended(&mut shell("exit 3").spawn_aside().unwrap()).code(), Some(3));
     match Command::new("/nonexistent").spawn_aside() {
         Err(error) => assert_eq!(error.step, Step::Execute),
-        // Nobody has waited for the answer.
+        // The timeout expired before `execve` failed.
         Ok(mut child) => assert_eq!(ended(&mut child).code(), Some(127)),
     }
     assert!(!later.has_ended() && !ends.has_ended());
@@ -246,8 +246,7 @@ fn many_threads_start_programs_at_once() {
     }
 }
 
-/// Runs one test of this file in a new process, as the program that [`Command::itself`] is. It
-/// knows by this name that it is that process.
+/// Runs one test of this file in a new process ([`Command::itself`]). The test recognises that process by `name`.
 fn in_new_process(name: &str, test: &str) -> Command {
     Command::itself().name(name).args(["--exact", test, "--nocapture"])
 }
@@ -284,7 +283,7 @@ fn a_daemon_is_ready_when_it_says_so() {
     const TEST: &str = "process::a_daemon_is_ready_when_it_says_so";
     if is_named(NEW_PROCESS) || is_named(FAILING) {
         let starting = sys::daemon::daemonize().unwrap();
-        // From here on in the daemon. It prints, then leaves the terminal.
+        // This is the daemon. It prints a line, then detaches from the terminal.
         println!("session {}", nix::unistd::getsid(None).unwrap() != nix::unistd::getpid());
         if is_named(FAILING) {
             starting.failed(6).unwrap();
@@ -326,7 +325,7 @@ fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
 fn limits_and_scheduling_are_given_back() {
     const TEST: &str = "process::limits_and_scheduling_are_given_back";
     if is_named(NEW_PROCESS) {
-        // Everything here concerns this process, in which nothing else runs.
+        // These settings are process-wide, and no other test runs in this process.
         let is_spared = std::fs::write("/proc/self/oom_score_adj", "-5").is_ok();
         sys::limits::remember();
         let score = || shell("cat /proc/self/oom_score_adj");
@@ -335,7 +334,7 @@ fn limits_and_scheduling_are_given_back() {
         let report = "ulimit -n; ulimit -c; nice; taskset -p $$ | sed 's/.*: //'; \
                       ulimit -Hn";
         let before = output(shell(report));
-        // What others do to our processors holds for programs too.
+        // Programs also inherit an affinity that was set externally.
         let (thread, first) = (nix::unistd::gettid(), sys::sched::affinity().unwrap()[0]);
         output(shell(&format!("taskset -pc {first} {thread}")));
         assert_eq!(output(shell("taskset -pc $$ | sed 's/.*: //'")), format!("{first}\n"));
@@ -350,7 +349,7 @@ fn limits_and_scheduling_are_given_back() {
     assert!(child.wait().unwrap().success());
 }
 
-/// Also by a symbolic link, after the file was renamed, from another directory, and after an exec.
+/// The path is also right through a symbolic link, after a rename, from another directory, and after an exec.
 #[test]
 fn the_installed_program_is_where_this_one_was_called() {
     const TEST: &str = "process::the_installed_program_is_where_this_one_was_called";
@@ -376,8 +375,8 @@ fn the_installed_program_is_where_this_one_was_called() {
         panic!("{}", sys::process::replace(&again, std::os::fd::AsFd::as_fd(&message), &[]));
     }
     let folder = tempfile::tempdir().unwrap();
-    // Not by this process: a child that a test beside this one starts meanwhile would have the copy open for writing,
-    // and such a file cannot be run.
+    // Copy it in another process: otherwise a child of a concurrent test could inherit the copy's write descriptor, and
+    // a file that is open for writing cannot be executed.
     let own_file = std::env::current_exe().unwrap();
     let copy = format!("cp {} {}/program", own_file.display(), folder.path().display());
     output(shell(&copy));

@@ -75,7 +75,7 @@ impl Inner {
     }
 }
 
-/// Judges what was heard against what was known of each check: `None` before its first result.
+/// Checks the received events against the known state of each check, which is `None` before its first result.
 fn check_events(events: &mut UnboundedReceiver<Event>, known: &mut HashMap<CheckId, Option<bool>>) {
     while let Ok(event) = events.try_recv() {
         let known = known.get_mut(&event.id).expect("nobody is heard of who was stopped");
@@ -125,7 +125,7 @@ async fn obey(orders: Vec<Step>) {
                 Some(false) => State::Down,
             };
             assert_eq!(status.state, wanted);
-            // What is suspended has not looked since; files are not looked at, they tell.
+            // A suspended check runs no probes. File checks are exempt, because their values are pushed.
             let inner = checkers.inner.borrow();
             let waits = status.suspended && !inner.checks[id].check.kind.is_reported();
             let before = looks.insert(*id, (waits, status.runs));
@@ -135,7 +135,7 @@ async fn obey(orders: Vec<Step>) {
         }
         assert_eq!(checkers.inner.borrow().checks.len(), known.len());
     }
-    // Those that may look do so within their longest wait.
+    // Each queued check runs within its longest delay.
     let waiting: Vec<CheckId> = checkers.inner.borrow().due.iter().map(|(_, id)| *id).collect();
     let runs = |id| checkers.status(id).map_or(0, |status| status.runs);
     let before: Vec<u64> = waiting.iter().map(|id| runs(*id)).collect();

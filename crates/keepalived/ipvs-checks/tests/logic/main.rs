@@ -1,4 +1,4 @@
-//! What is checked, and when.
+//! Tests of check definitions and schedules, without I/O.
 
 mod schedule;
 mod spec;

@@ -25,9 +25,8 @@ fn settings() -> Timing {
     }
 }
 
-/// Plays results, one for each look: `+` fine, `-` failed, `!` hindered. Each look takes 100 ms.
-/// Prints when each look began (in tenths of a second, rounded), at which step, and what its result
-/// meant.
+/// Feeds one result to each probe: `+` success, `-` failure, `!` local failure. Each probe takes 100 ms. Returns each
+/// probe's start time (rounded to tenths of a second), step and verdict.
 fn play(settings: Timing, start: Start, results: &str) -> String {
     let zero = Instant::now();
     let mut now = zero;
@@ -292,7 +291,7 @@ fn any_start() -> impl Strategy<Value = Start> {
     prop_oneof![Just(Start::Fresh), Just(UP), Just(DOWN)]
 }
 
-/// What the outside can do to a schedule.
+/// An operation on a schedule.
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Result { fine: bool, takes: u64 },
@@ -313,7 +312,7 @@ fn any_act() -> impl Strategy<Value = Act> {
 }
 
 proptest! {
-    /// A model of what the schedule promises, kept beside it.
+    /// Compares the schedule with a simple model of its guarantees.
     #[test]
     fn its_promises_hold(
         settings in any_settings(),
@@ -328,7 +327,7 @@ proptest! {
         for act in acts {
             let before = schedule.state();
             if !looking && let Some(at) = schedule.poll_timeout() {
-                // Never at once, never later than the longest wait.
+                // A probe is never due immediately, and never later than the longest delay.
                 prop_assert!(at > now);
                 let longest = settings
                     .delay_loop
@@ -387,7 +386,7 @@ proptest! {
                         }
                         Verdict::Same => prop_assert_eq!(before, after),
                     }
-                    // It never stays up beyond its retries, nor down when all is fine.
+                    // It never stays up beyond its retries, nor down after all steps have passed.
                     if after == State::Up {
                         prop_assert!(failures_in_a_row <= settings.retry);
                     } else {

@@ -150,7 +150,7 @@ fn a_file_check_has_its_weight_or_the_files() {
     assert_eq!(weight("FILE_CHECK {\n track_file f\n weight -2 reverse\n}"), file(-2, true));
 }
 
-/// Comments and places do not count; anything else does.
+/// Comments and positions in the file do not matter; everything else does.
 #[test]
 fn equal_words_are_equal_checks() {
     let one = check("HTTP_GET {\n url {\n path /a\n status_code 200\n }\n retry 3\n}");
@@ -162,7 +162,7 @@ fn equal_words_are_equal_checks() {
     assert_ne!(one, slower);
 }
 
-/// `bind_port 80` stands where `connect_port` was meant, and something here listens on that port.
+/// `bind_port 80` is a common mistake for `connect_port`, and a local program may listen on that port.
 #[test]
 fn our_port_counts_only_with_our_address_as_2_2_7() {
     assert_eq!(check("TCP_CHECK {\n bind_port 80\n}"), check("TCP_CHECK { }"));

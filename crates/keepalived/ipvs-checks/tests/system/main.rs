@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
-/// So long a test waits for what must come.
+/// How long a test waits for an expected event.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Names the test that a child process runs.
@@ -73,7 +73,7 @@ fn run<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().block_on(&runtime, test)
 }
 
-/// Looks every 50 ms, without retries and warm-up.
+/// Probes every 50 ms, without retries and warm-up.
 fn often() -> Timing {
     Timing {
         delay_loop: Duration::from_millis(50),
@@ -88,7 +88,7 @@ fn often() -> Timing {
     }
 }
 
-/// One check and what is heard of it.
+/// One check and its events.
 struct Watched {
     checkers: Checkers,
     events: UnboundedReceiver<Event>,
@@ -109,7 +109,7 @@ impl Watched {
         Self { checkers, events }
     }
 
-    /// The next thing that happens.
+    /// Waits for the next event.
     async fn change(&mut self) -> Change {
         let event = timeout(TEST_TIMEOUT, self.events.recv()).await.expect("an event in time");
         let event = event.expect("the checks go on");
@@ -117,7 +117,7 @@ impl Watched {
         event.change
     }
 
-    /// The next thing that happens is that it comes up.
+    /// Expects the check to come up next.
     async fn up(&mut self) -> probe::Success {
         match self.change().await {
             Change::Up(success) => success,
@@ -125,7 +125,7 @@ impl Watched {
         }
     }
 
-    /// The next thing that happens is that it goes down; the failure's text without its time.
+    /// Expects the check to go down next, and returns the failure's text without its duration.
     async fn down(&mut self) -> String {
         match self.change().await {
             Change::Down { failure, .. } => timeless(&failure.to_string()),
@@ -137,7 +137,7 @@ impl Watched {
         self.checkers.status(ID).map_or(0, |status| status.runs)
     }
 
-    /// Waits until it has looked so often again.
+    /// Waits for `count` more probes.
     async fn looks(&self, count: u64) {
         let enough = self.runs() + count;
         let wait = async {

@@ -48,8 +48,8 @@ fn v6_works_alike() {
 }
 
 fn group_range() {
-    // Nobody, the default of a new namespace. In a user namespace with one group it cannot be
-    // said, nor changed: a raw socket serves.
+    // No group is allowed, as in a new namespace. A user namespace with one group cannot express or change this range,
+    // so a raw socket is used there.
     let swapped = sys::sysctl::swap(RANGE, "1\t0");
     let changeable = testkit::privileged("a writable ping_group_range", swapped).is_some();
     run(async {
@@ -67,7 +67,7 @@ fn group_range() {
 }
 
 fn nobody_has_it() {
-    // After a few questions the kernel says itself that there is no such neighbour.
+    // After a few ARP requests the kernel itself reports the neighbour as unreachable.
     ip("link add left type veth peer name right");
     ip("address add 198.51.100.1/24 dev left");
     ip("link set left up");
@@ -80,7 +80,7 @@ fn nobody_has_it() {
     });
 }
 
-/// A router passes the request on, and says that another one is nearer.
+/// A router forwards the request, and sends an ICMP redirect.
 fn redirect() {
     sys::sysctl::swap("net/ipv4/icmp_echo_ignore_all", "1").unwrap();
     let raw = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4)).unwrap();
@@ -107,7 +107,7 @@ fn redirect() {
     network.join().unwrap();
 }
 
-/// The file was copied from the other node, with its address.
+/// The configuration was copied from the other node, with that node's address.
 fn ignores_bindto() {
     run(async {
         let bind_address = Some(address("198.51.100.77:0").ip());

@@ -101,7 +101,7 @@ fn sessions() {
         check.checkers.suspend(ID);
         check.checkers.bfd_state("s", true);
         assert!(check.events.try_recv().is_err());
-        // Judged by what was told meanwhile.
+        // The state that was reported during the suspension applies now.
         check.checkers.resume(ID);
         check.up().await;
     });
@@ -116,7 +116,7 @@ fn suspended() {
         let status = check.checkers.status(ID).unwrap();
         assert!(status.suspended && status.next.is_none() && status.state == State::Up);
         drop(listener);
-        // Six turns of its loop.
+        // Six times `delay_loop`.
         sleep(Duration::from_millis(300)).await;
         assert_eq!(check.runs(), status.runs);
         assert!(check.events.try_recv().is_err());
@@ -177,7 +177,7 @@ fn dropped() {
     });
 }
 
-/// The driver sleeps until the late one; the soon one wakes it.
+/// The driver sleeps until the late check is due; adding an earlier check wakes it.
 fn soon_and_late() {
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();
@@ -195,7 +195,7 @@ fn soon_and_late() {
     });
 }
 
-/// That this process has no descriptors left is no fault of the server's.
+/// Running out of descriptors is not the server's fault.
 fn no_descriptors() {
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();

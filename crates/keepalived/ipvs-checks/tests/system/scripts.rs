@@ -48,7 +48,7 @@ impl Script {
         script
     }
 
-    /// From the next run on; a run never sees half of it.
+    /// Replaces the script atomically, for the next run.
     fn says(&self, body: &str) {
         let draft = self.directory.path().join("draft");
         std::fs::write(&draft, format!("#!/bin/sh\n{body}\n")).unwrap();
@@ -70,7 +70,7 @@ impl Script {
     }
 }
 
-/// Waits until the file is there and says so many lines.
+/// Waits until the file has at least `count` lines.
 async fn lines(path: &Path, count: usize) -> Vec<String> {
     let wait = async {
         loop {
@@ -130,7 +130,7 @@ fn weights() {
     });
 }
 
-/// What a check said about the weight is forgotten when it fails, and is not added up.
+/// A check's weight is dropped when it fails, and does not accumulate.
 fn no_leak() {
     let script = Script::new("exit 7");
     run(async {
@@ -151,7 +151,7 @@ fn no_leak() {
     });
 }
 
-/// The process before us may have left another weight: it is told anew, whatever it is.
+/// The previous process may have left another weight, so the weight is always reported again.
 fn told_anew() {
     let script = Script::new("exit 0");
     run(async {
@@ -198,14 +198,14 @@ fn stopped_check() {
 
 fn nothing_is_left() {
     let stubborn = Script::new("trap '' TERM; echo $$ >> $1/pids; while :; do sleep 1; done");
-    // Whoever waits for the end,
+    // The script is killed if the caller waits for the end.
     run(async {
         let check = Watched::new(stubborn.kind(false), often());
         let pid = lines(&stubborn.file("pids"), 1).await.remove(0);
         timeout(TEST_TIMEOUT, check.checkers.end()).await.unwrap();
         assert!(!Path::new("/proc").join(&pid).exists());
     });
-    // and whoever does not.
+    // It is also killed if the caller stops waiting.
     let pid = run(async {
         let check = Watched::new(stubborn.kind(false), often());
         let pid = lines(&stubborn.file("pids"), 2).await.remove(1);
@@ -233,7 +233,7 @@ fn away() {
     });
 }
 
-/// The owner learns whether a check that is down can run.
+/// A check that is already down reports whether it can run.
 fn away_for_good() {
     let script = Script::new("exit 1");
     run(async {

@@ -77,7 +77,7 @@ fn backlog_is_full() {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&address(SERVER).into()).unwrap();
     socket.listen(0).unwrap();
-    // The kernel takes one more than the backlog says.
+    // The kernel queues one connection more than the backlog.
     let _first = TcpStream::connect(SERVER).unwrap();
     run(async {
         let mut check =
@@ -113,7 +113,7 @@ fn closes_orderly() {
     let listener = TcpListener::bind(SERVER).unwrap();
     let server = std::thread::spawn(move || {
         let (mut connection, _) = listener.accept().unwrap();
-        // An end, not a reset, which some servers log as an error.
+        // Expect a graceful close: some servers log a reset as an error.
         connection.read(&mut [0]).unwrap()
     });
     run(async { Watched::new(CheckerKind::Tcp(target()), often()).up().await });
@@ -127,12 +127,12 @@ fn from_where_told() {
         bind_port: Some(4321),
         ..target()
     };
-    // What the kernel permits on the loopback interface only.
+    // By default the kernel reuses TIME_WAIT sockets on the loopback interface only; turn that off.
     sys::sysctl::swap("net/ipv4/tcp_tw_reuse", "0").unwrap();
     run(async {
         let mut check = Watched::new(CheckerKind::Tcp(target), often());
         check.up().await;
-        // Again and again from the same port.
+        // Repeated probes from the same port succeed.
         check.looks(3).await;
         assert!(check.events.try_recv().is_err());
         assert_eq!(check.checkers.status(ID).unwrap().failed, 0);
@@ -171,7 +171,7 @@ fn interface() {
         let _listener = TcpListener::bind(SERVER).unwrap();
         let by = |name: &str| CheckerKind::Tcp(Target { interface: Some(name.into()), ..target() });
         Watched::new(by("lo"), often()).up().await;
-        // The loopback address is nowhere on that cable.
+        // The loopback address is unreachable over that interface.
         let down = Watched::new(by("left"), often()).down().await;
         assert!(down.contains("127.0.0.1:8000"), "{down}");
         let mut check = Watched::new(by("absent"), often());
@@ -210,19 +210,19 @@ fn attempts() {
     });
 }
 
-/// The connection was made in time, though nobody saw it before the time was over.
+/// The connection completed before the timeout, although the process noticed it only afterwards.
 fn stood_still() {
     nft("table inet t { chain c { type filter hook input priority 0; tcp dport 8000 drop; }; }");
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();
         let target = Target { timeout: Duration::from_secs(2), ..target() };
         let mut check = Watched::new(CheckerKind::Tcp(target), often());
-        // It looks: nothing is waited for but the end of that.
+        // Wait until the probe has started.
         while check.checkers.status(ID).unwrap().next.is_some() {
             tokio::task::yield_now().await;
         }
         nft("flush ruleset");
-        // The kernel asks again after one second.
+        // The kernel retransmits the SYN after one second.
         std::thread::sleep(Duration::from_secs(4));
         check.up().await;
         assert_eq!(check.checkers.status(ID).unwrap().failed, 0);

@@ -29,12 +29,12 @@ pub(crate) const TESTS: &[Test] = &[
 
 const SERVER: &str = "127.0.0.1:8000";
 
-/// Waits 0.2 s: long enough for what must not come.
+/// A check with a timeout of 0.2 s, for tests that expect no reply.
 fn udp(payload: Option<&[u8]>, reply: Option<Reply>) -> CheckerKind {
     within(Duration::from_millis(200), payload, reply)
 }
 
-/// Waits as long as a test does: for replies of a server that may be late on a busy machine.
+/// A check with the test's timeout, for replies that may be late on a busy machine.
 fn patient(reply: Option<Reply>) -> CheckerKind {
     within(TEST_TIMEOUT, None, reply)
 }
@@ -48,7 +48,7 @@ fn abc() -> Option<Reply> {
     Some(Reply { pattern: vec![(b'a', 0xff), (0, 0), (b'c', 0xff)], min_length: 3, max_length: 5 })
 }
 
-/// Answers each datagram with the next of these, then no more.
+/// Responds to each datagram with the next of these replies, until none is left.
 fn server(replies: &'static [&'static [u8]]) {
     let socket = UdpSocket::bind(SERVER).unwrap();
     thread::spawn(move || {
@@ -113,7 +113,7 @@ fn wants_its_reply() {
     });
 }
 
-/// `require_reply` alone, with the lengths that are there by default.
+/// `require_reply` without a pattern, with the default lengths.
 fn any_reply() {
     server(&[&[7; 1400], b"", b"", b"", b""]);
     run(async {
@@ -182,7 +182,7 @@ fn nobody_has_it() {
     });
 }
 
-/// A reply from another port is nobody's; an ICMP error is as good as a refusal.
+/// A reply from another port is ignored; an ICMP error counts as a refusal.
 fn not_fooled() {
     let socket = UdpSocket::bind(SERVER).unwrap();
     thread::spawn(move || {
@@ -201,7 +201,7 @@ fn not_fooled() {
     });
 }
 
-/// Each round of the loop takes longer than the server may: the time runs from the question on.
+/// Each turn of the event loop takes longer than the timeout, which must start when the request is sent.
 fn busy() {
     run(async {
         server(&[b"abc"]);

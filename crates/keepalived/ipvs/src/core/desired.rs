@@ -88,7 +88,7 @@ impl Core {
         let first = owners.clone().next()?;
         let (_, service) = first.plan.services.iter().find(|(candidate, _)| candidate == key)?;
         let mut entry = Entry::with_capacity(service.clone(), first.servers.len());
-        // Another group may have had this mark before the start, and its servers may still be there.
+        // Another group may have used this mark before the start, and its servers may still be in the table.
         entry.exclusive = first.plan.marking.is_some() && !self.awaits_results(first);
         for vs in owners {
             // A sorry server that is unreachable for this service does not replace the servers that
@@ -97,17 +97,18 @@ impl Core {
                 |sorry: &&SorryPlan| destination(key, sorry.address, sorry.forwarding).is_some();
             let sorry = vs.plan.sorry.as_deref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
-            // After a start the servers of an earlier daemon serve on, until the checks have decided the quorum.
+            // After a start, the servers of an earlier daemon keep serving until the checks have decided the quorum.
             let is_open = active && vs.may_start_up();
             let limits = limits(vs, key);
             let written = LazyCell::new(|| written(vs, key));
             for server in &vs.servers {
-                // It starts down (`alpha`): what is there stays until its first result.
+                // A server that starts down (`alpha`) keeps its existing destination until its first result.
                 let undecided =
                     server.may_get_clients() && (server.is_undecided() || is_open && server.alive);
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
                 let place = destination(key, server.address(), forwarding);
-                // Written for another port: a twin decides that is written for this one, has failed or was given less.
+                // This server is configured for another port. A block of the same address takes precedence if it is
+                // configured for this port, has failed or has a reduced weight.
                 let stands_in = place.filter(|it| it.port() != server.address().port());
                 if stands_in.is_some_and(|it| written.contains(&it)) {
                     continue;
@@ -151,7 +152,7 @@ impl Core {
     }
 }
 
-/// The destinations of a service that have a `real_server` with their very port.
+/// The destinations of a service that have a `real_server` block with exactly their port.
 fn written(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
     let own = |server: &RealServer| {
         let forwarding = vs.plan_of(server).settings.model.forwarding;
@@ -160,8 +161,8 @@ fn written(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
     vs.servers.iter().filter_map(own).collect()
 }
 
-/// The least that checks and orders have made of each destination. Without NAT, a server that a group has once
-/// for each port is one destination in each service.
+/// For each destination, the lowest state to which a check or override has changed one of its servers. Without NAT, the
+/// blocks that a group has for each port of a server map to one destination per service.
 fn limits(vs: &VirtualServer, key: &ServiceKey) -> BTreeMap<SocketAddr, Share> {
     let mut limits = BTreeMap::new();
     for server in &vs.servers {
@@ -177,7 +178,7 @@ fn limits(vs: &VirtualServer, key: &ServiceKey) -> BTreeMap<SocketAddr, Share> {
     limits
 }
 
-/// What a server gets, from the least to the most.
+/// A server's share of the traffic, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Share {
     Failed,
@@ -193,7 +194,8 @@ fn share(vs: &VirtualServer, server: &RealServer) -> Share {
     }
 }
 
-/// While a new name is looked up and nobody else serves, the servers that it replaces stay as the kernel has them.
+/// While a new name is being resolved and no other server is up, the servers that it replaces stay in the kernel's
+/// table unchanged.
 fn keep_replaced(entry: &mut Entry, key: &ServiceKey, vs: &VirtualServer) {
     if vs.dns.replaced.is_empty() || vs.weight() > 0 {
         return;
@@ -207,8 +209,7 @@ fn keep_replaced(entry: &mut Entry, key: &ServiceKey, vs: &VirtualServer) {
     }
 }
 
-/// A server that must not get clients now. An earlier daemon that was killed may have left it in the
-/// kernel's table.
+/// Excludes a server that must not get clients now. A killed earlier daemon may have left it in the kernel's table.
 fn leave_out(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding: Forwarding) {
     if let Some(address) = destination(key, server, forwarding) {
         entry.exclude(address);
@@ -220,8 +221,8 @@ fn leave_out(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding
 fn add(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, wanted: Destination) {
     let Some(address) = destination(key, server, wanted.forwarding) else { return };
     let there = entry.get(&address).map(|there| there.weight);
-    // In the order of the file, as Keepalived adds them: then both send a client to the same server.
-    // `fo` and `ovf` prefer the last one among equal weights.
+    // Add them in configuration order, like Keepalived, so that both send a client to the same server. `fo` and `ovf`
+    // prefer the last one among equal weights.
     let by_order = matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh" | "fo" | "ovf");
     if there.is_none() && by_order {
         entry.put_next(address);

@@ -52,7 +52,7 @@ pub struct Core {
     pub(super) changed: BTreeSet<ServiceKey>,
     /// Virtual servers that changed since [`Core::take_unsaved`].
     pub(super) unsaved: BTreeSet<usize>,
-    /// The overrides of operators.
+    /// The operators' overrides.
     pub(super) overrides: Overrides,
     /// Drain deadlines, earliest first.
     pub(super) deadlines: BTreeSet<(Duration, usize, SocketAddr)>,
@@ -67,9 +67,7 @@ pub struct Core {
 /// A destination whose connection count is needed ([`Input::Connections`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draining {
-    /// The virtual server.
     pub service: VsKey,
-    /// The real server.
     pub server: SocketAddr,
     /// Its kernel destinations, to be summed.
     pub destinations: Vec<(ServiceKey, SocketAddr)>,
@@ -124,7 +122,7 @@ impl Core {
         core
     }
 
-    /// Takes something in.
+    /// Handles an input.
     pub fn handle(&mut self, input: Input, now: Now) {
         self.now = now;
         if self.stopping {
@@ -162,13 +160,13 @@ impl Core {
     /// The next output.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty() {
-            // A start has one for each check and each virtual server.
+            // The start queues an output for each check and each virtual server, so free that memory.
             self.outputs.shrink_to_fit();
         }
         self.outputs.pop_front()
     }
 
-    /// The checks without a result that the waiting outputs will start.
+    /// The checks without a result that the queued outputs will start.
     pub(crate) fn new_checks(&self) -> impl Iterator<Item = &CheckRequest> {
         self.outputs.iter().filter_map(|output| match output {
             Output::StartCheck(order) if order.resumed.is_none() => Some(order),
@@ -186,7 +184,7 @@ impl Core {
                 .map(|server| (server.address(), vs.plan_of(server).settings.model.forwarding));
             let leaving = vs.dns.leaving.iter().map(|(address, it)| (*address, it.forwarding));
             for (server, forwarding) in draining.chain(leaving) {
-                // A twin that is written for that port keeps its clients.
+                // Skip destinations that belong to another block of this address, which keeps its clients.
                 let is_twins =
                     |at: SocketAddr| at != server && vs.servers.iter().any(|it| it.address() == at);
                 let place = |key: &ServiceKey| {
@@ -296,7 +294,7 @@ impl Core {
         server
     }
 
-    /// A change of a real server.
+    /// Creates the record of a state change, shared with the previous one if they are equal.
     pub(super) fn change(&mut self, since: Now, cause: String) -> Arc<Change> {
         let change = Change { since, cause };
         if *self.last_change != change {
@@ -425,7 +423,7 @@ impl Core {
         self.update_quorum(v, !begun);
     }
 
-    /// A check cannot run. [`Self::settle_doubts`] decides what that means for its server.
+    /// Handles a check that cannot run. [`Self::settle_doubts`] decides what that means for its server.
     fn check_unable(&mut self, v: usize, s: usize, c: usize, reason: String) {
         let check = &mut self.virtual_servers[v].servers[s].checks[c];
         if check.doubt == Doubt::None {
@@ -601,7 +599,7 @@ impl Core {
         wanted.then(|| mail::text::real_server(&vs.name_of(server), &vs.plan.name, up, cause))
     }
 
-    /// Tells something.
+    /// Emits an event.
     pub(super) fn event(
         &mut self,
         v: usize,

@@ -14,7 +14,6 @@ use super::plan::ScriptId;
 /// An event. `Display` gives the log line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// When.
     pub time: Now,
     /// The virtual server concerned.
     pub service: VsKey,
@@ -24,7 +23,6 @@ pub struct Event {
     pub service_label: Arc<str>,
     /// The real server concerned, if any.
     pub server: Option<Server>,
-    /// What happened.
     pub kind: EventKind,
     /// The notifications to send.
     pub notice: Option<Notice>,
@@ -33,7 +31,6 @@ pub struct Event {
 /// A real server in an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Where it is.
     pub address: SocketAddr,
     /// Its name in logs: `[10.0.0.2]:tcp:80`.
     pub name: Arc<str>,
@@ -46,7 +43,7 @@ pub enum EventKind {
     CheckUp {
         /// Its keyword: `TCP_CHECK`.
         check: &'static str,
-        /// What came.
+        /// The probe's result, as text.
         detail: String,
         /// Whether it is the first result.
         first: bool,
@@ -55,39 +52,33 @@ pub enum EventKind {
     CheckDown {
         /// Its keyword: `TCP_CHECK`.
         check: &'static str,
-        /// Expected and actual answer.
+        /// The expected and the actual response.
         failure: String,
     },
     /// A check cannot run or negotiate.
     CheckUnable {
         /// Its keyword: `TCP_CHECK`.
         check: &'static str,
-        /// Why.
         reason: String,
     },
     /// A real server came up.
     ServerUp {
-        /// Why.
         cause: UpCause,
         /// With `inhibit_on_failure`: it had weight 0 in the table.
         inhibit: bool,
     },
     /// A real server went down.
     ServerDown {
-        /// Why.
         cause: DownCause,
         /// With `inhibit_on_failure`: it stays in the table with weight 0.
         inhibit: bool,
     },
     /// The weight of a real server changed.
     WeightChanged {
-        /// Before.
         from: u32,
-        /// After.
         to: u32,
         /// Whether the server is up.
         active: bool,
-        /// Why.
         cause: WeightCause,
     },
     /// The virtual server gained its quorum.
@@ -96,14 +87,14 @@ pub enum EventKind {
     QuorumLost(Quorum),
     /// The sorry server is in use.
     SorryServerIn {
-        /// Where it is.
+        /// The sorry server's name in logs.
         sorry: String,
         /// `sorry_server_inhibit`: it had weight 0 in the table.
         inhibit: bool,
     },
     /// The sorry server is no longer in use.
     SorryServerOut {
-        /// Where it is.
+        /// The sorry server's name in logs.
         sorry: String,
         /// `sorry_server_inhibit`: it stays in the table with weight 0.
         inhibit: bool,
@@ -141,7 +132,6 @@ pub enum EventKind {
     },
     /// An operator set a weight.
     OrderedWeight {
-        /// The weight.
         weight: u32,
         /// The configured weight.
         configured: u32,
@@ -160,8 +150,7 @@ pub enum EventKind {
     Disabled,
     /// An operator ended the override.
     Enabled,
-    /// The new configuration sets another weight than the operator's override, which stays in
-    /// force.
+    /// The new configuration sets another weight than the operator's override, which stays active.
     OverrideConflict {
         /// The override, as text.
         order: String,
@@ -170,32 +159,26 @@ pub enum EventKind {
         /// The new weight in the configuration.
         now: u32,
     },
-    /// A reload removed a server with an operator's override. Its successor under another name does not get it.
+    /// A reload removed a server with an operator's override. A replacement with another name does not inherit it.
     OverrideDropped {
         /// The override, as text.
         order: String,
     },
     /// A DNS name resolves to other addresses.
     NameChanged {
-        /// Which name.
         name: String,
-        /// What came.
         added: Vec<SocketAddr>,
-        /// What went.
         removed: Vec<SocketAddr>,
     },
     /// A DNS lookup failed; the last good answer stays in use.
     NameFailed {
-        /// What was asked.
         lookup: Lookup,
-        /// Why.
         reason: String,
         /// Number of addresses that stay in use.
         kept: usize,
     },
     /// A DNS lookup succeeded after failures.
     NameFound {
-        /// What was asked.
         lookup: Lookup,
     },
     /// Checks are suspended because the address is not on this host.
@@ -226,14 +209,14 @@ pub enum DownCause {
     Check {
         /// Its keyword.
         check: &'static str,
-        /// Expected and actual answer.
+        /// The expected and the actual response.
         failure: String,
     },
     /// It is down initially (`alpha`), and its first check failed.
     Alpha {
         /// The check's keyword.
         check: &'static str,
-        /// Expected and actual answer.
+        /// The expected and the actual response.
         failure: String,
     },
     /// A reload added a check that is down initially (`alpha`).

@@ -28,19 +28,16 @@ pub enum Input {
     Check {
         /// Unknown ids (of checks that were stopped meanwhile) are ignored.
         id: CheckId,
-        /// What it found.
         result: CheckResult,
     },
     /// A DNS lookup succeeded. An answer without addresses counts as a failure.
     Resolved {
-        /// Which.
         lookup: Lookup,
         /// All addresses of the name, in any order.
         answers: Vec<Answer>,
     },
     /// A DNS lookup failed: the last good answer stays in use.
     LookupFailed {
-        /// Which.
         lookup: Lookup,
         /// A short reason.
         reason: String,
@@ -52,15 +49,14 @@ pub enum Input {
         service: VsKey,
         /// The destination.
         server: SocketAddr,
-        /// Established ones.
+        /// Established connections.
         active: u64,
-        /// Other connections that the kernel remembers (closing, UDP).
+        /// Other connections that the kernel tracks (closing, UDP).
         inactive: u64,
     },
     /// An address was added to or removed from this host (`ha_suspend`). Initially none is known:
     /// report all.
     Address {
-        /// The address.
         ip: IpAddr,
         /// Whether it exists now.
         present: bool,
@@ -81,12 +77,12 @@ pub enum CheckResult {
     Up {
         /// The weight adjustment; `None`: as configured.
         weight: Option<Weight>,
-        /// The answer, in one sentence.
+        /// The response, in one sentence.
         detail: String,
     },
-    /// It is not.
+    /// The check failed.
     Down {
-        /// Expected and actual answer in one sentence:
+        /// The expected and the actual response in one sentence:
         /// `HTTP 503, wanted 200-299, from 198.51.100.11:80 after 41 ms`.
         failure: String,
         /// The server responded, so the check itself works.
@@ -94,7 +90,7 @@ pub enum CheckResult {
     },
     /// One probe could not run as configured. The check keeps its state; its next result is reported.
     Skipped,
-    /// The check cannot run or negotiate. It has failed, unless the virtual server needs its server.
+    /// The check cannot run or negotiate. It counts as failed, unless the quorum needs its server.
     Unable {
         /// The reason, in one sentence.
         reason: String,
@@ -123,7 +119,6 @@ impl Lookup {
 /// An address of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Answer {
-    /// The address.
     pub ip: IpAddr,
     /// The port of an SRV record. Used if the configured port is 0.
     pub port: Option<u16>,
@@ -172,7 +167,7 @@ pub struct CheckRequest {
     pub service: Arc<str>,
     /// The real server to check.
     pub server: SocketAddr,
-    /// What it does.
+    /// The check's settings.
     pub check: Arc<CheckPlan>,
     /// `None`: it is new (down with `alpha`, otherwise up, until its first result). Otherwise the
     /// state of the same check before a restart, or of an equivalent one.

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 pub enum VsKey {
     /// `virtual_server IP PORT`
     Address {
-        /// Transport.
         protocol: Protocol,
         /// Address and port.
         address: SocketAddr,
@@ -23,12 +22,10 @@ pub enum VsKey {
     FwMark {
         /// Whether the packets are IPv6.
         ipv6: bool,
-        /// The mark.
         mark: u32,
     },
     /// `virtual_server group NAME`
     Group {
-        /// Transport.
         protocol: Protocol,
         /// Name of the group.
         name: String,

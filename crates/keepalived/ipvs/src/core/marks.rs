@@ -16,11 +16,11 @@ use super::plan::{as_ip, as_number};
 /// `nftables_ipvs_start_fwmark`
 const FIRST_MARK: u32 = 1000;
 
-/// The mark of each virtual server of a group. One that changes costs the open connections, so that a
-/// reload and a restart keep them.
+/// The mark of each virtual server of a group. Changing a mark breaks open connections, so reloads and restarts keep
+/// them.
 pub type MarkNumbers = BTreeMap<VsKey, u32>;
 
-/// How packets get to the service of a group.
+/// The firewall mark that directs packets to the service of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marking {
     /// The mark of its kernel services.
@@ -29,14 +29,14 @@ pub struct Marking {
     pub packets: Vec<Marked>,
 }
 
-/// Gives marks to groups.
+/// Assigns marks to groups.
 #[derive(Debug)]
 pub(super) struct Marker {
-    /// No mark before it is free.
+    /// The lowest mark that may be free.
     next: u32,
     numbers: MarkNumbers,
     used: HashSet<u32>,
-    /// What has a mark, by protocol, family and port.
+    /// The marked address ranges, by protocol, family and port.
     taken: HashMap<(Protocol, Family, u16), Ranges>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Marker {
 type Ranges = BTreeMap<u128, (u128, u32)>;
 
 impl Marker {
-    /// `None`: groups have one kernel service for each address. `earlier`: the marks so far.
+    /// `None`: groups have one kernel service for each address. `earlier`: the marks already assigned.
     pub(super) fn new(settings: &global::Firewall, earlier: &MarkNumbers) -> Option<Self> {
         settings.ipvs_table.as_ref()?;
         let next = settings.ipvs_start_fwmark.unwrap_or(FIRST_MARK);
@@ -54,8 +54,8 @@ impl Marker {
         Some(Self { next, numbers, used, taken: HashMap::new() })
     }
 
-    /// The kernel services of a group, and how packets get to them; the flag says that another virtual
-    /// server had some of them. `None`: the group has marks of its own, and stays as it is written.
+    /// The kernel services of a group, their marking, and whether another virtual server already has some of its
+    /// addresses. `None`: the group has its own marks, and is used as configured.
     pub(super) fn mark(
         &mut self,
         key: &VsKey,
@@ -103,7 +103,7 @@ impl Marker {
     }
 }
 
-/// Takes what is free of a range, and returns it, and whether another mark has some of it.
+/// Claims the free parts of a range. Returns them, and whether another mark has part of the range.
 fn claim(taken: &mut Ranges, (first, last): (u128, u128), mark: u32) -> (Vec<(u128, u128)>, bool) {
     let begin = taken.range(..=first).next_back().map_or(first, |(from, _)| *from);
     let (mut free, mut others) = (Vec::new(), false);
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use crate::core::{Core, Now, Planner};
 
-    /// The marks of groups with these names, in the order of the file.
+    /// The marks of groups with these names, in configuration order.
     fn marks(groups: &[u8], earlier: &MarkNumbers) -> Vec<u32> {
         let mut text = "global_defs {\n nftables_ipvs\n}\n".to_owned();
         for name in groups {

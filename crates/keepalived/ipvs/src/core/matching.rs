@@ -1,4 +1,4 @@
-//! Finds the records of operators that apply to a real server.
+//! Finds the override records that apply to a real server.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -37,7 +37,7 @@ impl Selector {
         Some(Self { virtual_server, real_server, virtual_address, real_ip })
     }
 
-    /// Whether it means a server of a block. Without an address: the DNS name of the block as a whole.
+    /// Whether it selects a server of a block. Without an address: the block's DNS name as a whole.
     pub(super) fn matches(&self, vs: &VsPlan, block: &RsPlan, address: Option<SocketAddr>) -> bool {
         self.real_ip.is_none_or(|ip| address.is_some_and(|it| it.ip() == ip))
             && self.matches_virtual(vs)
@@ -63,7 +63,7 @@ impl Selector {
     }
 }
 
-/// A server with only its names.
+/// A server description with only the fields that name it.
 fn named(vs: &VsPlan, block: &RsPlan, address: Option<SocketAddr>) -> out::RealServer {
     out::RealServer {
         name: address.map_or_else(|| block.key.to_string(), |it| server_name(it, vs.protocol)),
@@ -109,7 +109,7 @@ impl Overrides {
         self.records.iter().filter_map(|(_, record)| record.until).min().map(|it| self.mono(it))
     }
 
-    /// A time of a record on the monotonic clock. It is never before the records were received.
+    /// Converts a record's time to the monotonic clock. The result is never before the records were received.
     pub(super) fn mono(&self, time: Timestamp) -> Duration {
         self.received.mono + Duration::from_micros(time.micros).saturating_sub(self.received.unix)
     }

@@ -1,7 +1,7 @@
 //! Operators' overrides for real servers: weight, drain, disable, enable.
 //!
-//! The core gets the node's whole list of records, and gives each server the override that follows from it. Only the
-//! progress of a drain is its own. Drained and disabled servers do not count for the quorum.
+//! The core gets the node's whole list of records, and derives each server's override from it. Only the progress of a
+//! drain is the core's own state. Drained and disabled servers do not count for the quorum.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use super::plan::{MOST_WEIGHT, RsPlan, VsPlan};
 use super::server::{Override, OverrideKind, RealServer, VirtualServer};
 use super::snapshot::places;
 
-/// A deadline that is converted again differs by less than this.
+/// Tolerance for a deadline that is converted between the clocks again.
 const SAME_DEADLINE: Duration = Duration::from_millis(100);
-/// How long there must be no established connection until a drain of TCP or SCTP ends.
+/// A TCP or SCTP drain ends after this long without an established connection.
 const CLOSING: Duration = Duration::from_secs(10);
 /// How long a server that left its DNS name may keep its connections.
 const FAREWELL: Duration = Duration::from_secs(3600);
 
-/// What new overrides have done besides changing their servers.
+/// The effects of new overrides on virtual servers.
 #[derive(Debug, Default)]
 pub struct SideEffects {
     /// The virtual servers in which a drain has begun.
     pub draining: Vec<Arc<VsPlan>>,
-    /// Those that have lost their quorum.
+    /// The virtual servers that have lost their quorum.
     pub lost_quorum: Vec<Arc<VsPlan>>,
 }
 
@@ -139,7 +139,7 @@ impl Core {
         effects
     }
 
-    /// Gives the servers of a virtual server their overrides. Returns whether one has changed; the caller then updates
+    /// Applies overrides to the servers of a virtual server. Returns whether one has changed; the caller then updates
     /// the quorum.
     pub(super) fn apply_overrides(&mut self, v: usize) -> bool {
         let mut has_changed = false;
@@ -208,7 +208,7 @@ impl Core {
         }
     }
 
-    /// The virtual servers with a key: several only if the configuration repeats it.
+    /// The indexes of the virtual servers with a key: several only if the configuration repeats it.
     pub(super) fn places(&self, service: &VsKey) -> Vec<usize> {
         let all = self.virtual_servers.iter().enumerate();
         all.filter(|(_, vs)| vs.plan.key == *service).map(|(v, _)| v).collect()
@@ -337,12 +337,12 @@ impl Core {
     }
 }
 
-/// Whether the connections of a virtual server have an end that the kernel sees.
+/// Whether the kernel sees when a virtual server's connections close.
 fn closes(plan: &VsPlan) -> bool {
     matches!(plan.protocol, Some(Protocol::Tcp | Protocol::Sctp))
 }
 
-/// How long there has been no established connection. `quiet`: since when.
+/// How long there has been no established connection. `quiet` stores the start of that period.
 fn closed_for(quiet: &mut Option<Duration>, is_quiet: bool, now: Duration) -> Duration {
     if !is_quiet {
         *quiet = None;

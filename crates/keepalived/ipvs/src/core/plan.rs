@@ -49,7 +49,7 @@ pub struct VsPlan {
     pub label: Arc<str>,
     /// Its kernel services, in configuration order.
     pub services: Vec<(ServiceKey, ipvs::Service)>,
-    /// With `nftables_ipvs`: how packets get to the services of a group.
+    /// With `nftables_ipvs`: the mark that directs packets to the services of a group.
     pub marking: Option<Box<Marking>>,
     /// The protocol of its servers in logs.
     pub protocol: Option<Protocol>,
@@ -73,8 +73,8 @@ pub struct VsPlan {
 }
 
 impl VsPlan {
-    /// Whether a server of weight 0 costs no client anything. With persistence its clients go on to come with
-    /// new connections, and the scheduler `dh` refuses them.
+    /// Whether weight 0 moves a server's clients to other servers. With persistence they keep opening connections to
+    /// it, and the `dh` scheduler refuses them.
     pub(super) fn may_leave(&self) -> bool {
         let services = self.services.iter().map(|(_, service)| service);
         services.clone().all(|it| it.persistence.is_none() && it.scheduler != "dh")
@@ -84,13 +84,11 @@ impl VsPlan {
 /// `sorry_server`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SorryPlan {
-    /// Where.
     pub address: SocketAddr,
     /// Its name in logs.
     pub name: Arc<str>,
     /// `sorry_server_inhibit`: it stays in the table with weight 0 while not in use.
     pub inhibit: bool,
-    /// The forwarding method.
     pub forwarding: Forwarding,
 }
 
@@ -114,7 +112,7 @@ pub struct RsPlan {
 /// Settings that the servers of a virtual server usually share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RsSettings {
-    /// The configured block, without what [`RsPlan`] has of it.
+    /// The configured block, without the fields that [`RsPlan`] has.
     pub model: model::RealServer,
     /// `notify_up`
     pub notify_up: Option<ScriptId>,
@@ -171,8 +169,7 @@ pub struct Planner<'a, S> {
 }
 
 impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
-    /// Creates a planner. The model's virtual servers are ignored. `marks`: those that virtual servers
-    /// have already.
+    /// Creates a planner. The model's virtual servers are ignored. `marks`: the marks already assigned.
     pub fn new(model: &'a Model, marks: &MarkNumbers, script: S) -> Self {
         let plan = Plan {
             init_notifies: model.global.lvs.rs_init_notifies,
@@ -205,7 +202,6 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         self.join(plan);
     }
 
-    /// The plan.
     pub fn finish(self) -> Plan {
         self.plan
     }
@@ -344,7 +340,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         services.iter().any(|(key, _)| reaches(key))
     }
 
-    /// The services of a group by a mark that its packets get.
+    /// The mark-based services of a group, with their marking.
     fn marked(
         &mut self,
         server: &model::VirtualServer,
@@ -512,7 +508,7 @@ fn sorry_plan(
     }
 }
 
-/// Room for `[255.255.255.255]:sctp:65535`.
+/// The length of `[255.255.255.255]:sctp:65535`.
 const NAME: usize = 28;
 
 /// The name of a real server in logs and FIFO lines: `[10.0.0.2]:tcp:80`, `[10.0.0.2]:none:80`.
@@ -551,7 +547,7 @@ fn kernel_service(server: &model::VirtualServer, key: &ServiceKey) -> ipvs::Serv
     service.persistence = server.persistence_timeout.map(|timeout| ipvs::Persistence {
         timeout: u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX),
         granularity: match server.persistence_granularity {
-            // In a group of both families: a mask for IPv4 would send whole providers to one server.
+            // In a group of both families, an IPv4 mask would send whole IPv6 providers to one server.
             Some(..=32) if key.family() == Family::V6 && server.family == Family::V4 => {
                 ipvs::Granularity::Host
             }

@@ -27,8 +27,8 @@ impl CheckPlan {
             && self.script == other.script
     }
 
-    /// Like [`Self::question`], but also equal over the changes with which Keepalived keeps a result at a reload:
-    /// defaults that are written out, the `virtualhost` of its `block`, `enable_sni` and `payload`.
+    /// Like [`Self::question`], but ignores the changes across which Keepalived keeps a result at a reload: explicit
+    /// defaults, the `virtualhost` of its `block`, `enable_sni` and `payload`.
     pub(super) fn rough_question(&self, block: &RsPlan, server: SocketAddr) -> u64 {
         let mut kind = self.checker.kind.clone();
         kind.targets().iter_mut().for_each(|target| target.complete(server));
@@ -53,8 +53,8 @@ impl CheckPlan {
     }
 }
 
-/// Computes [`CheckPlan::question`]. As in Keepalived, it does not matter who asks (the user of a script, the block
-/// `SSL`), nor in which version of HTTP.
+/// Computes [`CheckPlan::question`]. As in Keepalived, credentials (the user of a script, the `SSL` block) and the HTTP
+/// version are ignored.
 pub(super) fn question(kind: &CheckerKind) -> u64 {
     let keyword = kind.keyword();
     let bytes = match kind {

@@ -29,7 +29,7 @@ impl Core {
         let enough = u64::from(quorum) + u64::from(hysteresis);
         let is_short = have == 0 || have < u64::from(quorum - hysteresis);
         let first = !vs.begun;
-        // Results that are known early lead to the same state as if they came right after their server.
+        // Results that are known early give the same state as if they had arrived just after their server was added.
         let reached = if !vs.up && have < enough { vs.assumed_weight() } else { have };
         let gained = !awaited && !vs.up && reached >= enough && !is_short;
         let lost = !awaited && is_short && (vs.up || first && reached >= enough);

@@ -34,7 +34,7 @@ impl Core {
                 None => self.remove_virtual_server(v, waiting.contains_key(&running.key)),
             }
         }
-        // All removals come first: a server that moves is told DOWN before it is told UP.
+        // All removals come first, so that a server that moves is reported DOWN before it is reported UP.
         for (n, new) in plan.virtual_servers.iter().enumerate() {
             if let Some(&v) = successor.get(&n)
                 && !Arc::ptr_eq(&self.virtual_servers[v].plan, new)
@@ -175,9 +175,9 @@ impl Core {
         self.apply_overrides(v);
     }
 
-    /// Applies a server's new checks. Equal checks continue; those that ask the same, or nearly, keep
-    /// their state; others start anew: up if the server is up, down if they are `alpha` or replace a
-    /// failed file or session, otherwise up. `before`: its block in the old plan.
+    /// Applies a server's new checks. Equal checks continue, and those with the same or nearly the same probe keep
+    /// their state. Others restart: up if the server is up, down if they are `alpha` or replace a failed file or
+    /// session check, otherwise up. `before`: its block in the old plan.
     fn change_checks(&mut self, v: usize, s: usize, before: &RsPlan) {
         let vs = &mut self.virtual_servers[v];
         let all = Arc::clone(&vs.plan);
@@ -206,13 +206,14 @@ impl Core {
                         self.stop_check(check.id);
                         check = self.start_check(v, address, plan.clone(), Some((&check).into()));
                     }
-                    // Only `alpha` keeps a check down that has no result, as under `ha_suspend`.
+                    // Only `alpha` keeps a check without a result down, for example under `ha_suspend`.
                     check.up |= !check.has_run && !plan.checker.schedule.alpha;
                     check.plan = plan;
                     check
                 }
                 None => {
-                    // A file or session may only have been renamed. Its first result comes at once, and decides.
+                    // The file or session may only have been renamed. Its first result arrives at once and decides the
+                    // state.
                     let has_failed =
                         |it: &Check| !it.up && it.plan.keyword() == plan.keyword() && goes(it);
                     let is_in_doubt = plan.checker.kind.is_reported() && old.iter().any(has_failed);
@@ -240,7 +241,7 @@ impl Core {
         }
     }
 
-    /// Reports that an override differs from the configuration and stays in force.
+    /// Reports that an override differs from the configuration and stays active.
     fn tell_conflict(&mut self, v: usize, s: usize, before: u32) {
         let vs = &self.virtual_servers[v];
         let server = &vs.servers[s];

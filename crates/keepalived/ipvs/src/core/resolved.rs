@@ -20,7 +20,7 @@ use super::plan::RsPlan;
 use super::save::SavedService;
 use super::server::{Leaving, OverrideKind, RealServer};
 
-/// Maximum number of addresses in [`DnsState::absent`](super::server::DnsState::absent)(super::server::VirtualServer::absent).
+/// Maximum number of addresses in [`DnsState::absent`](super::server::DnsState::absent).
 const MOST_ABSENT: usize = 512;
 
 /// The state of a DNS query.
@@ -175,7 +175,7 @@ impl Core {
         wanted
     }
 
-    /// Removes servers that only a drain has kept, which has ended.
+    /// Removes servers that were kept only for a drain that has now ended.
     pub(super) fn release_drained(&mut self, v: usize) {
         let Some(vs) = self.virtual_servers.get(v) else { return };
         if vs.plan.named && !self.stopping && self.wanted(v, None).len() < vs.servers.len() {

@@ -21,11 +21,10 @@ use super::server::{Check, Doubt, Leaving, Override, OverrideKind, RealServer, V
 use super::snapshot::stamp;
 use crate::record::Part;
 
-/// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at
-/// the end of the structs, and none is removed. Zero, `None` or empty must mean what was before.
+/// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at the end of
+/// the structs, and none is removed. Zero, `None` or empty must keep the meaning of the older format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SavedService {
-    /// Which virtual server.
     pub key: VsKey,
     up: bool,
     begun: bool,
@@ -85,7 +84,7 @@ impl From<&Check> for SavedCheck {
     }
 }
 
-/// Check states of servers that may reappear elsewhere, by server and question.
+/// Check states of servers that may reappear elsewhere, by server and fingerprint.
 #[derive(Debug, Default)]
 pub(super) struct Memory(HashMap<(SocketAddr, u64), SavedCheck>);
 
@@ -101,7 +100,7 @@ impl Memory {
         }
     }
 
-    /// What was known.
+    /// The saved state of an equivalent check.
     pub(super) fn recall(&self, server: SocketAddr, question: u64) -> Option<SavedCheck> {
         self.0.get(&(server, question)).cloned()
     }
@@ -136,7 +135,7 @@ impl SavedService {
 }
 
 impl SavedService {
-    /// The overrides of an earlier process as local records, for one that did not take them from the store.
+    /// Converts the overrides of an earlier process that did not use the override store to local records.
     pub fn overrides(
         saved: &[Self],
         plan: &Plan,
@@ -199,7 +198,7 @@ impl SavedServer {
         self.address.or_else(|| written(&self.block)) == Some(address)
     }
 
-    /// What is known of each of these checks.
+    /// The saved state of each of these checks.
     fn checks_for(&self, plans: &[Arc<CheckPlan>]) -> Vec<Option<SavedCheck>> {
         let mut left: Vec<&SavedCheck> = self.checks.iter().map(|check| &check.0).collect();
         let known = plans.iter().map(|plan| {
@@ -207,7 +206,7 @@ impl SavedServer {
             same.map(|place| left.remove(place).clone())
         });
         let mut known: Vec<Option<SavedCheck>> = known.collect();
-        // Another version of the program may have other numbers for the same questions.
+        // Another version of the program may compute different fingerprints for the same checks.
         if known.iter().filter(|known| known.is_none()).count() == left.len() {
             let open = known.iter_mut().filter(|known| known.is_none());
             open.zip(left).for_each(|(known, check)| *known = Some(check.clone()));
@@ -216,7 +215,7 @@ impl SavedServer {
     }
 }
 
-/// The address of a block.
+/// The configured address of a block; `None` for a DNS name.
 fn written(block: &RsKey) -> Option<SocketAddr> {
     match block.host {
         Host::Address(ip) => Some(SocketAddr::new(ip, block.port)),
@@ -238,7 +237,7 @@ impl Core {
         &mut self,
     ) -> impl ExactSizeIterator<Item = (usize, SavedService)> + use<'_> {
         let mut unsaved = std::mem::take(&mut self.unsaved);
-        // Removed by a reload.
+        // Drop the indexes of virtual servers that a reload removed.
         unsaved.split_off(&self.virtual_servers.len());
         let core = &*self;
         unsaved.into_iter().map(move |v| (v, core.saved(&core.virtual_servers[v])))

@@ -32,7 +32,7 @@ pub(super) struct VirtualServer {
     pub(super) suspended: bool,
     /// When its state last changed.
     pub(super) since: Now,
-    /// Why.
+    /// The reason for that change.
     pub(super) cause: Box<str>,
     /// Its servers, in configuration order; those of one name together.
     pub(super) servers: Vec<RealServer>,
@@ -44,10 +44,10 @@ pub(super) struct VirtualServer {
 pub(super) struct DnsState {
     /// Servers that a name does not resolve to any more, as long as they have connections.
     pub(super) leaving: BTreeMap<SocketAddr, Leaving>,
-    /// Servers that were up when a reload removed them, until it is known what the new names stand for.
+    /// Servers that were up when a reload removed them, kept until the new names are resolved.
     pub(super) replaced: BTreeMap<SocketAddr, Forwarding>,
-    /// Failed checks of servers that were reported as down because their name stopped resolving to them, or before;
-    /// the oldest first. Successes are not kept: nobody checks these servers.
+    /// The failed checks of servers that left their name and were reported as down, oldest first. Successes are not
+    /// kept, because these servers are no longer checked.
     pub(super) absent: VecDeque<(SocketAddr, Vec<SavedCheck>)>,
 }
 
@@ -93,7 +93,7 @@ pub(super) struct Leaving {
     pub(super) forwarding: Forwarding,
     /// On the monotonic clock.
     pub(super) since: Duration,
-    /// When there was last no established connection, on the monotonic clock.
+    /// Since when there has been no established connection, on the monotonic clock.
     pub(super) quiet: Option<Duration>,
 }
 
@@ -111,7 +111,7 @@ pub(super) struct RealServer {
     pub(super) told_down: bool,
     /// Whether it has joined since the quorum was last decided.
     pub(super) is_new: bool,
-    /// It is down only because checks cannot run, and no server is up: it gets clients all the same.
+    /// It is down only because its checks cannot run, and no other server is up, so it still gets clients.
     pub(super) is_last_resort: bool,
     pub(super) change: Arc<Change>,
     pub(super) checks: Box<[Check]>,
@@ -122,7 +122,7 @@ pub(super) struct RealServer {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) since: Now,
-    /// Empty: it has begun so.
+    /// Empty for the initial state.
     pub(super) cause: String,
 }
 
@@ -136,7 +136,7 @@ pub(super) struct Check {
     pub(super) doubt: Doubt,
     /// Its last probe could not run: `up` may be outdated.
     pub(super) is_skipped: bool,
-    /// It has failed with a response of the server.
+    /// It failed although the server responded.
     pub(super) has_response: bool,
     /// Whether it had a result.
     pub(super) has_run: bool,
@@ -145,10 +145,10 @@ pub(super) struct Check {
     pub(super) detail: String,
 }
 
-/// Whether a check cannot run, and what is known of its server then. Servers with less doubt are used first.
+/// Whether a check cannot run, and its last result before that. Servers with a lower value are used first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Doubt {
-    /// It runs.
+    /// The check runs.
     #[default]
     None,
     /// It had succeeded, or had no result.
@@ -161,7 +161,7 @@ pub(super) enum Doubt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Override {
     pub(super) order: OverrideKind,
-    /// When.
+    /// When it was set.
     pub(super) since: Now,
 }
 
@@ -175,7 +175,7 @@ pub(super) enum OverrideKind {
         deadline: Option<Duration>,
         /// Connections at the last count.
         open: Option<u64>,
-        /// When there was last no established connection, on the monotonic clock.
+        /// Since when there has been no established connection, on the monotonic clock.
         quiet: Option<Duration>,
     },
     Drained,
@@ -215,8 +215,8 @@ impl VirtualServer {
         serving.map(|server| server.quorum_weight(self.plan_of(server))).sum()
     }
 
-    /// The least doubt that must be accepted for the quorum. Only results count, not what is assumed without one.
-    /// None if a server fails with a response: the checks work then, and the quorum may really be lost.
+    /// The lowest [`Doubt`] that must be accepted to reach the quorum. Only real results count, not assumed ones. It is
+    /// `Doubt::None` if a server fails with a response: then the checks work, and the quorum may really be lost.
     pub(super) fn accepted_doubt(&self) -> Doubt {
         let responds = |check: &Check| check.has_response && !check.is_skipped;
         let judged = |server: &&RealServer| server.checks.iter().all(|it| it.doubt == Doubt::None);
@@ -275,7 +275,7 @@ impl VirtualServer {
         let settings = &plan.settings.model;
         let out = settings.inhibit_on_failure.then_some(0);
         let weight = match server.ordered() {
-            // In spite of `inhibit_on_failure` it goes where clients would still be sent to it.
+            // Despite `inhibit_on_failure`, remove it if weight 0 would still let clients reach it.
             Some(OverrideKind::Drained | OverrideKind::Disabled) => {
                 out.filter(|_| self.plan.may_leave())
             }
@@ -338,7 +338,7 @@ impl RealServer {
         }
     }
 
-    /// For each block that names it: the configured weight, and the sum of its checks' adjustments.
+    /// For each block of this server: the configured weight, and the sum of its checks' adjustments.
     fn blocks(&self, plan: &RsPlan) -> impl Iterator<Item = (i64, i64)> {
         let further = plan.settings.model.further_weights().iter().copied();
         let weights = std::iter::once(self.configured(plan)).chain(further);
@@ -352,7 +352,7 @@ impl RealServer {
         })
     }
 
-    /// What its checks add to the configured weight. If those of several blocks change theirs, the lowest result
+    /// The amount that its checks add to the configured weight. If several blocks are adjusted, the lowest result
     /// applies.
     pub(super) fn added(&self, plan: &RsPlan) -> i64 {
         let changed = self.blocks(plan).filter(|(_, added)| *added != 0);
@@ -372,7 +372,7 @@ impl RealServer {
         }
     }
 
-    /// What it counts for the quorum while it is up. As in Keepalived, each block that names it counts.
+    /// Its weight for the quorum while it is up. As in Keepalived, each of its blocks counts.
     fn quorum_weight(&self, plan: &RsPlan) -> u64 {
         let weight = self.weight(plan);
         let is_for_all = weight == 0 || self.order.is_some();
@@ -380,7 +380,7 @@ impl RealServer {
         self.blocks(plan).map(of_block).map(u64::from).sum()
     }
 
-    /// What it counts for the quorum if probes without `alpha` are taken as fine. Files are known from the start.
+    /// Its weight for the quorum if probes without `alpha` are assumed to pass. File checks are known from the start.
     fn assumed_weight(&self, plan: &RsPlan) -> u64 {
         let is_assumed = |check: &Check| {
             let checker = &check.plan.checker;
@@ -422,7 +422,7 @@ impl Override {
     }
 }
 
-/// A weight and an adjustment, within what the kernel takes.
+/// The sum of a weight and an adjustment, clamped to the kernel's range.
 fn adjusted(base: i64, added: i64) -> u32 {
     u32::try_from(base.saturating_add(added).clamp(0, i64::from(MOST_WEIGHT))).unwrap_or(0)
 }

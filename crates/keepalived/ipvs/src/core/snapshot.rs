@@ -22,7 +22,7 @@ pub trait Details {
     /// Connections and counters of a real server, summed over its kernel destinations.
     fn server(&mut self, _places: &[(ServiceKey, SocketAddr)], _server: &mut out::RealServer) {}
 
-    /// The same for the sorry server.
+    /// Like [`Self::server`], for the sorry server.
     fn sorry(&mut self, _places: &[(ServiceKey, SocketAddr)], _sorry: &mut out::SorryServer) {}
 
     /// A check's target, last result and next run.
@@ -41,7 +41,7 @@ pub(super) fn stamp(now: Now) -> Timestamp {
 }
 
 impl Core {
-    /// All virtual servers, in the order of the file.
+    /// All virtual servers, in configuration order.
     pub fn snapshot(&self, details: &mut impl Details, now: Now) -> Vec<out::VirtualServer> {
         self.virtual_servers.iter().map(|vs| self.virtual_server(vs, details, now)).collect()
     }

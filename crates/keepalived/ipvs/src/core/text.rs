@@ -126,7 +126,7 @@ impl Event {
     #[must_use]
     pub fn record(&self) -> Record {
         let transition = self.transition();
-        // Thousands are kept.
+        // Thousands of records are kept, so free the spare capacity.
         let mut message = self.to_string();
         message.shrink_to_fit();
         Record {

@@ -16,20 +16,20 @@ use hickory_resolver::{Resolver, system_conf};
 
 use super::{HEAD_START, Scoped, system_hosts};
 
-/// Whom a lookup asks, and for which names.
+/// The name servers and search domains of a lookup.
 #[derive(Clone, Debug)]
 pub struct NameServers {
     /// One for each name server, in their order; at least one.
     pub resolvers: Vec<Resolver<Scoped<TokioRuntimeProvider>>>,
-    /// The domains in which a name without a final dot is sought.
+    /// The search domains for a name without a trailing dot.
     pub search: Vec<Name>,
 }
 
 impl NameServers {
-    /// Those in the text of a `resolv.conf`; where it has none, this machine.
+    /// Parses a `resolv.conf`. If it has no name server, this machine is used.
     pub(super) fn parse(text: &str) -> Result<Self, NetError> {
         let text = text.lines().map(with_valid_domains).collect::<Vec<_>>().join("\n");
-        // The resolver refuses a file without a name server. Those that are asked come from `addresses`.
+        // The resolver rejects a file without a name server. The real ones come from `addresses`.
         let (config, mut options) =
             system_conf::parse_resolv_conf(format!("{text}\nnameserver 127.0.0.1\n"))?;
         options.timeout = options.timeout.max(Duration::from_secs(1));
@@ -50,14 +50,14 @@ impl NameServers {
         Ok(Self { resolvers, search })
     }
 
-    /// The same, with the name server at `place` as the first.
+    /// A copy that starts with the name server at `index`.
     pub(super) fn beginning_with(&self, place: usize) -> Self {
         let mut turned = self.clone();
         turned.resolvers.rotate_left(place);
         turned
     }
 
-    /// Asks the first name server for each full name until one has records.
+    /// Queries the first name server for each full name until one has records.
     pub(super) async fn records(&self, name: &Name, kind: RecordType) -> Result<Lookup, NetError> {
         let mut names = self.full_names(name);
         let is_itself = |full: &Name| full.num_labels() == name.num_labels();
@@ -69,7 +69,8 @@ impl NameServers {
                 Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))) => continue,
                 Err(error) => error,
             };
-            // In the next domain the name may be another host's. Only a denial or SERVFAIL leads there.
+            // In the next domain the name may belong to another host, so try that only after a negative response or
+            // SERVFAIL.
             let goes_on = is_itself(&full)
                 || matches!(error, NetError::Dns(DnsError::ResponseCode(ResponseCode::ServFail)));
             match self.ask_others(&full, kind).await {
@@ -83,7 +84,8 @@ impl NameServers {
         }
     }
 
-    /// The records or the denial that another name server has for a name at which the first one fails.
+    /// Queries the other name servers for a name on which the first one failed. Returns their records or negative
+    /// response.
     async fn ask_others(&self, name: &Name, kind: RecordType) -> Option<Result<Lookup, NetError>> {
         for other in &self.resolvers[1..] {
             match tokio::time::timeout(HEAD_START, other.lookup(name.clone(), kind)).await {
@@ -123,7 +125,7 @@ fn with_valid_domains(line: &str) -> String {
         .map(|&word| word.strip_prefix('.').filter(|rest| !rest.is_empty()).unwrap_or(word))
         .filter(|word| Name::from_str_relaxed(word).is_ok())
         .collect();
-    // With no domain at all, that of this machine's name would be searched.
+    // Without any domain, the domain of this machine's host name would be searched.
     let domains = if valid.is_empty() { ".".to_owned() } else { valid.join(" ") };
     format!("{} {domains}", words[0])
 }
@@ -194,7 +196,7 @@ mod tests {
                 let scope = sys::link_state::index_of(name).unwrap();
                 let address = SocketAddrV6::new("fe80::53".parse().unwrap(), 53, 0, scope);
                 let socket = UdpSocket::bind(address).unwrap();
-                // It denies one name.
+                // This name server responds to one query with NXDOMAIN.
                 std::thread::spawn(move || {
                     let mut message = [0_u8; 512];
                     let (length, from) = socket.recv_from(&mut message).unwrap();

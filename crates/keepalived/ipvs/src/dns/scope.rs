@@ -12,11 +12,11 @@ use hickory_resolver::net::runtime::{
 };
 use tokio::net::UdpSocket;
 
-/// Something whose packets to link-local addresses leave by one interface.
+/// Wraps a runtime or socket so that packets to link-local addresses use one interface.
 #[derive(Clone, Default)]
 pub struct Scoped<T> {
     inner: T,
-    /// The index of the interface; 0: none is named.
+    /// The interface index; 0 if none is specified.
     scope: u32,
 }
 

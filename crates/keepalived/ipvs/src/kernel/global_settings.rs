@@ -18,7 +18,7 @@ pub(super) struct GlobalSettings {
 }
 
 impl Kernel {
-    /// The timeouts in force, if they can be read.
+    /// The active timeouts, if they can be read.
     pub(crate) fn timeouts(&mut self) -> Option<Timeouts> {
         self.ipvs.as_mut()?.timeouts().ok()
     }

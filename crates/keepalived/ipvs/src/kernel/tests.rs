@@ -11,7 +11,7 @@ use nix::errno::Errno;
 
 use super::*;
 
-/// More than a look reads at a time.
+/// More services than one drift check reads.
 const MANY: u32 = 600;
 
 #[derive(Clone, Default)]
@@ -109,7 +109,7 @@ fn somebodys_change_anywhere_is_found_in_a_few_looks() {
     {
         assert_eq!(shared.0.lock().unwrap().apply(&[request]), [Ok(())]);
         let mut looks = 0;
-        // However long one look may take, a round ends.
+        // The comparison finishes a round however slow each step is.
         while kernel.repaired() == n as u64 {
             looks += 1;
             assert!(looks <= MANY, "{n} is not found");
@@ -145,7 +145,7 @@ fn what_is_refused_is_owed_until_it_is_so() {
     let (mut kernel, shared) = opened();
     kernel.bring_all(&small(&[1, 2]));
     let keys = BTreeSet::from([key(0)]);
-    // To be added, to be removed, and a whole service to be removed.
+    // Add a server, remove servers, then remove the whole service.
     for wanted in [small(&[1, 2, 3]), small(&[3]), Table::new()] {
         assert!(!kernel.has_refused());
         for _ in 0..2 {
@@ -226,7 +226,7 @@ fn timeouts_and_daemons_are_pursued_too() {
     let wanted = Timeouts { tcp: 77, ..Timeouts::default() };
     shared.0.lock().unwrap().refuse_next(no_room());
     assert_eq!(kernel.set_timeouts(wanted).refused.len(), 1);
-    // The interface comes later.
+    // The interface does not exist yet.
     shared.0.lock().unwrap().with_interfaces([]);
     let daemon = |role| SyncDaemon::new(role, "eth1", 7);
     let both = [daemon(SyncRole::Master), daemon(SyncRole::Backup)];
@@ -239,7 +239,7 @@ fn timeouts_and_daemons_are_pursued_too() {
     kernel.retry_refused(&Table::new());
     assert!(!kernel.has_refused());
     assert_eq!(roles(&shared), [SyncRole::Master, SyncRole::Backup]);
-    // They are started anew with their interface, once.
+    // The daemons are restarted once after their interface was recreated.
     shared.0.lock().unwrap().with_interfaces(["eth1"]);
     let before = shared.0.lock().unwrap().counts().requests;
     for _ in 0..2 {
@@ -247,7 +247,7 @@ fn timeouts_and_daemons_are_pursued_too() {
         assert_eq!(shared.0.lock().unwrap().counts().requests, before + 4);
     }
     assert_eq!(roles(&shared), [SyncRole::Master, SyncRole::Backup]);
-    // Somebody stops one; a look starts it again, until they are somebody else's business.
+    // A drift check restarts a daemon that another program stopped, but only while we manage the daemons.
     let stop = Request::StopDaemon(SyncRole::Master);
     assert_eq!(shared.0.lock().unwrap().apply(std::slice::from_ref(&stop)), [Ok(())]);
     kernel.check_drift(&Table::new());

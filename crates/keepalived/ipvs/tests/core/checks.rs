@@ -1,12 +1,12 @@
-//! The state and the weight of a real server with one or several checks. The sequences named "as 2.2.7"
-//! were seen with Keepalived 2.2.7 on a kernel with IPVS.
+//! The state and the weight of a real server with one or several checks. The sequences named "as 2.2.7" were observed
+//! with Keepalived 2.2.7 on a kernel with IPVS.
 
 use standfast_ipvs::core::{CheckResult, Input, Weight};
 
 use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B, two};
 
-/// Keepalived 2.2.7 tells it once for each check.
+/// Keepalived 2.2.7 reports it once for each check.
 #[test]
 fn a_server_that_starts_down_is_told_of_once() {
     let text = vs(&format!("alpha\n{}", rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }")));
@@ -66,7 +66,7 @@ fn checks_change_weights_and_with_them_the_quorum_as_2_2_7() {
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 10")]);
 }
 
-/// Keepalived #2720: what a killed check had added stayed, and grew.
+/// Keepalived #2720: the weight that a killed check had added was kept, and accumulated.
 #[test]
 fn failures_of_a_check_leave_no_weight_behind() {
     let misc = "MISC_CHECK {\n misc_path \"check\"\n misc_dynamic\n }";

@@ -15,14 +15,14 @@ use standfast_ipvs::core::{
     SavedService, ScriptId, VsKey, Weight,
 };
 
-/// What a configuration means.
+/// Parses a configuration.
 pub(crate) fn model(text: &str) -> Model {
     let loaded = load_text(text, &Options::default());
     assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
     lower(&loaded.tree, &BuiltinNames).model
 }
 
-/// Numbers for script commands.
+/// Assigns ids to script commands.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scripts(Vec<String>);
 
@@ -30,7 +30,7 @@ impl Scripts {
     pub(crate) fn plan(&mut self, text: &str) -> Plan {
         Plan::new(&model(text), |command| {
             let words = command.words.join(" ");
-            // A stand-in for a script that is refused.
+            // Simulates a script that is rejected.
             if words.contains("/refused") {
                 return None;
             }
@@ -56,7 +56,7 @@ pub(crate) enum OperatorCommand {
     Enable,
 }
 
-/// A core and what it asked for.
+/// A core and the state that its outputs have produced.
 pub(crate) struct Harness {
     pub(crate) core: Core,
     pub(crate) now: Now,
@@ -65,9 +65,9 @@ pub(crate) struct Harness {
     pub(crate) checks: BTreeMap<CheckId, CheckRequest>,
     pub(crate) suspended: Vec<CheckId>,
     pub(crate) lookups: Vec<Lookup>,
-    /// The kernel's table, as `take_changes` keeps it.
+    /// The kernel's table, updated from `take_changes`.
     pub(crate) kernel: Table,
-    /// Changed services since the last look.
+    /// The number of changed services since a test last reset it.
     pub(crate) changed: usize,
     pub(crate) stopped: bool,
     pub(crate) events: Vec<Event>,
@@ -83,7 +83,7 @@ impl Harness {
         Self::with_overrides(text, saved, Vec::new(), now)
     }
 
-    /// The next process, which finds the same overrides.
+    /// A restarted process with the same overrides.
     pub(crate) fn successor(&self, text: &str, saved: &[SavedService]) -> Self {
         Self::with_overrides(text, saved, self.overrides.clone(), self.now)
     }
@@ -114,7 +114,7 @@ impl Harness {
         harness
     }
 
-    /// Does what the core says.
+    /// Carries out the core's outputs.
     pub(crate) fn settle(&mut self) {
         while let Some(output) = self.core.poll_output() {
             assert!(!self.stopped, "{output:?} after the end");
@@ -213,7 +213,7 @@ impl Harness {
         }
     }
 
-    /// Checks of servers whose address ends so, in the order of the file.
+    /// The checks of a server, given as address or address and port, in configuration order.
     pub(crate) fn checks_of(&self, server: &str) -> Vec<CheckId> {
         let of = |order: &&CheckRequest| {
             order.server.to_string() == server || order.server.ip().to_string() == server
@@ -274,7 +274,7 @@ impl Harness {
         self.order_for(&Target::RealServer { virtual_server, real_server }, order, None);
     }
 
-    /// Adds the records of a command, which expires after `lasting`.
+    /// Adds the records of a command, which expire after `lifetime`.
     pub(crate) fn order_for(
         &mut self,
         target: &Target,
@@ -310,7 +310,7 @@ impl Harness {
         self.input(Input::Connections { service, server, active, inactive });
     }
 
-    /// Servers that leave have no connections.
+    /// Resolves a name; servers that leave it have no connections.
     pub(crate) fn resolve(&mut self, name: &str, answers: &[Answer]) {
         let before = self.core.draining();
         self.resolve_busy(name, answers);
@@ -320,7 +320,7 @@ impl Harness {
         }
     }
 
-    /// Servers that leave have connections.
+    /// Resolves a name; servers that leave it still have connections.
     pub(crate) fn resolve_busy(&mut self, name: &str, answers: &[Answer]) {
         let lookup = self.lookup(name);
         self.input(Input::Resolved { lookup, answers: answers.to_vec() });
@@ -340,18 +340,18 @@ impl Harness {
         self.lookups.iter().find(|lookup| lookup.name == name).expect("it is asked").clone()
     }
 
-    /// What was told since the last look, lines about checks left out.
+    /// Takes the logged lines, without those about checks.
     pub(crate) fn told(&mut self) -> Vec<String> {
         let told = std::mem::take(&mut self.told);
         told.into_iter().filter(|line| !line.contains("_CHECK of service")).collect()
     }
 
-    /// The same with checks.
+    /// Takes all logged lines.
     pub(crate) fn told_all(&mut self) -> Vec<String> {
         std::mem::take(&mut self.told)
     }
 
-    /// The table in short: `TCP 198.51.100.1:80 rr` and `-> 203.0.113.11:80 1`.
+    /// The table as text: `TCP 198.51.100.1:80 rr` and `-> 203.0.113.11:80 1`.
     pub(crate) fn table(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (key, entry) in self.kernel.services() {

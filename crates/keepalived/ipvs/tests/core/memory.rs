@@ -226,7 +226,7 @@ fn servers_that_move_to_a_virtual_server_that_is_down_bring_it_up_within_its_hys
     }
     harness.reload(&text(&pool));
     assert_eq!(harness.servers(), [format!("{B} 1"), format!("{third} 1")]);
-    // From now on the dead one does not count.
+    // From now on the dead server does not count.
     harness.down(B, 0);
     harness.down(third, 0);
     harness.up(B, 0);
@@ -271,7 +271,7 @@ fn a_server_that_is_down_stays_so_behind_a_name() {
     harness.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
-    // DNS may tell other addresses each time: nobody is told again, and no client is sent there.
+    // DNS may return other addresses each time: the server is not reported again, and gets no clients.
     harness.told();
     harness.resolve_to("web.example.com", &["203.0.113.12"]);
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
@@ -311,7 +311,7 @@ fn with_alpha_a_server_that_is_back_in_an_answer_is_checked_first() {
     harness.up(A, 0);
     harness.up(B, 0);
     harness.resolve_to("web.example.com", &both[1..]);
-    // Nobody knows what has become of it meanwhile.
+    // Its state may have changed while it was absent.
     harness.resolve_to("web.example.com", &both);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     harness.up(A, 0);

@@ -1,5 +1,5 @@
-//! Scripts, FIFO lines, mail, events and the snapshot. The sequences named "as 2.2.7" were seen with
-//! Keepalived 2.2.7 on a kernel with IPVS.
+//! Scripts, FIFO lines, mail, events and the snapshot. The sequences named "as 2.2.7" were observed with Keepalived
+//! 2.2.7 on a kernel with IPVS.
 
 use control::balancing::Health;
 use standfast_ipvs::core::Input;
@@ -190,7 +190,7 @@ fn records_carry_cause_and_severity() {
     assert_eq!((records[2].from.as_deref(), records[2].to.as_deref()), (Some("UP"), Some("DOWN")));
 }
 
-/// The dump file and SNMP have no word for "unknown".
+/// The dump file and SNMP have no state "unknown".
 #[test]
 fn a_server_without_a_result_is_shown_as_the_alpha_of_its_check_says() {
     for (server, check, up) in

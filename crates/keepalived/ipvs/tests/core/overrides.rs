@@ -77,7 +77,7 @@ fn what_udp_has_is_not_closing() {
 fn drain_ends_at_its_deadline() {
     let mut harness = Harness::new(&two(""));
     harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
-    // Three more are closing: they are over.
+    // The three closing connections do not count as left.
     harness.connections(VS, A, 2, 3);
     harness.pass(secs(29));
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
@@ -127,7 +127,7 @@ fn disable_takes_out_at_once_or_weighs_nothing() {
     assert_eq!(harness.servers(), [format!("{A} 0")], "it is out already");
 }
 
-/// The kernel sends the clients that are bound to a server there, whatever it weighs.
+/// The kernel sends clients that are bound to a server to it, regardless of its weight.
 #[test]
 fn an_inhibited_server_that_is_ordered_out_keeps_no_clients() {
     for binding in ["lb_algo rr\n persistence_timeout 300", "lb_algo dh"] {
@@ -196,7 +196,7 @@ fn an_override_for_an_address_expires_by_the_monotonic_clock() {
     assert_eq!(harness.core.poll_timeout(), None);
 }
 
-/// `sh` and `mh` refuse the clients of a server that weighs nothing, unless they may fall back.
+/// `sh` and `mh` refuse the clients of a server with weight 0, unless the fallback flag is set.
 #[test]
 fn clients_of_a_drained_server_go_elsewhere_whatever_the_scheduler() {
     for (scheduler, falls_back) in [("sh", true), ("mh", true), ("wrr", false)] {
@@ -217,7 +217,7 @@ fn clients_of_a_drained_server_go_elsewhere_whatever_the_scheduler() {
     }
 }
 
-/// Else `drain all ADDRESS:80` leaves it its clients, and whoever waits for that switches it off.
+/// Otherwise `drain all ADDRESS:80` would miss it, and the operator would switch off a server that still has clients.
 #[test]
 fn a_server_is_also_called_by_the_ports_that_the_file_gives_it() {
     for service in ["fwmark 1", "198.51.100.1 80"] {

@@ -14,7 +14,7 @@ use crate::harness::{Harness, OperatorCommand, secs};
 struct Server {
     weight: Option<u8>,
     inhibit: bool,
-    /// Which checks; 0 to 3 of them.
+    /// A bit mask of up to three checks.
     checks: u8,
     port: u16,
 }
@@ -28,10 +28,10 @@ struct Service {
     omega: bool,
     suspend: bool,
     group: bool,
-    /// With `sorry_server_inhibit`?
+    /// The sorry server, and whether it has `sorry_server_inhibit`.
     sorry: Option<bool>,
     servers: Vec<Option<Server>>,
-    /// Names, of which there are two.
+    /// The two blocks with DNS names.
     names: Vec<Option<Server>>,
 }
 
@@ -64,7 +64,7 @@ fn file() -> impl Strategy<Value = Vec<Option<Service>>> {
     proptest::collection::vec(proptest::option::weighted(0.8, service()), 3)
 }
 
-/// The file in words. With `overlap` all services are for the same packets.
+/// The configuration as text. With `overlap` all services match the same packets.
 fn text(file: &[Option<Service>], overlap: bool) -> String {
     let mut text = "track_file load {\n file /run/load\n}\n".to_owned();
     for (n, service) in file.iter().enumerate() {
@@ -127,14 +127,14 @@ fn text(file: &[Option<Service>], overlap: bool) -> String {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A check, by its place among those that run, has a result.
+    /// A result for a check, selected by its index among the running ones.
     Up(usize),
     Weight(usize, Weight),
     Down(usize),
     Resolve(usize, Vec<(u8, Option<u16>)>),
     FailLookup(usize),
     OperatorCommand(usize, usize, OperatorCommand),
-    /// Connections of everything that drains.
+    /// The connection count of all draining servers.
     Connections(u64),
     Address(u8, bool),
     Pass(u64),
@@ -175,15 +175,15 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What an onlooker believes.
+/// Tracks the state that is visible from outside the core.
 #[derive(Default)]
 struct Onlooker {
     /// The last result of each check that runs.
     results: HashMap<CheckId, bool>,
-    /// Who was told to be up or down; forgotten when it goes.
+    /// The last reported state of each real and virtual server; dropped when it is removed.
     told: HashMap<String, bool>,
     seen: usize,
-    /// Cannot tell servers of several blocks apart.
+    /// Skips the checks, because servers of overlapping blocks cannot be distinguished.
     blind: bool,
 }
 
@@ -237,7 +237,7 @@ impl Onlooker {
                 None => event.service_name.to_string(),
             };
             let before = self.told.insert(name, notice.up);
-            // A virtual server that starts down may get its sorry server later: told again.
+            // A virtual server that starts down is reported again if it gets a sorry server later.
             let again = matches!(&event.kind, EventKind::QuorumLost(quorum) if quorum.initial);
             assert!(before != Some(notice.up) || again, "told twice: {event}");
         }
@@ -349,7 +349,7 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
                 assert_eq!(successor.core.save(), saved);
                 let told: Vec<_> = successor.events.iter().map(ToString::to_string).collect();
                 assert_eq!(told, Vec::<String>::new());
-                // The numbers of checks begin anew.
+                // Check ids restart from zero.
                 let results = std::mem::take(&mut onlooker.results);
                 let place = |harness: &Harness, id: &CheckId| {
                     harness.checks.keys().position(|other| other == id)

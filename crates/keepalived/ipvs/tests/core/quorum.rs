@@ -1,5 +1,5 @@
-//! The quorum: when a virtual server is up, and when its sorry server replaces the others. The sequences
-//! named "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
+//! The quorum: when a virtual server is up, and when its sorry server replaces the others. The sequences named "as
+//! 2.2.7" were observed with Keepalived 2.2.7 on a kernel with IPVS.
 
 use standfast_ipvs::core::Weight;
 
@@ -217,7 +217,7 @@ fn a_server_without_weight_counts_for_nothing_as_2_2_7() {
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
 }
 
-/// Keepalived 2.2.7 reckons with a hysteresis of 4294967295 here.
+/// Keepalived 2.2.7 computes a hysteresis of 4294967295 here.
 #[test]
 fn servers_that_all_weigh_nothing_leave_the_work_to_the_sorry_server() {
     let text = vs(&format!("sorry_server 203.0.113.99 80\n{}", rs(11, "weight 0")));
@@ -236,7 +236,7 @@ fn the_quorum_waits_for_what_files_say_as_2_2_7() {
     let server = rs_with(11, "weight 0", "FILE_CHECK {\n track_file load\n weight 1\n }");
     let text =
         FILE.to_owned() + &vs(&format!("sorry_server 203.0.113.99 80\n{server}{}", rs(12, "")));
-    // 2.2.7 knows the value before it begins: nobody hears of a quorum that lasts a moment.
+    // 2.2.7 reads the value before it starts, so it never reports a transient quorum.
     let mut harness = Harness::new(&text);
     assert!(harness.told().is_empty());
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
@@ -272,7 +272,7 @@ fn a_sorry_server_of_the_other_family_empties_no_service() {
     let mut harness = Harness::new(&tunnel);
     harness.down(A, 0);
     assert_eq!(harness.servers(), ["[2001:db8::99]:80 1 TUN"]);
-    // In a group it stands in where it can.
+    // In a group it replaces the servers only in the services of its family.
     let group = "virtual_server_group G {\n 198.51.100.1 80\n fwmark 7 inet6\n}\n";
     let text = text.replace("198.51.100.1 80", "group G");
     let mut harness = Harness::new(&format!("{group}{text}"));

@@ -1,5 +1,5 @@
-//! What a reload and a restart of the process do to virtual and real servers. The sequences named
-//! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
+//! How a reload and a process restart affect virtual and real servers. The sequences named "as 2.2.7" were observed
+//! with Keepalived 2.2.7 on a kernel with IPVS.
 
 use standfast_ipvs::core::{Input, Weight};
 
@@ -255,7 +255,7 @@ fn a_sorry_server_may_come_change_and_go() {
     );
 }
 
-/// Keepalived tells of a loss in between.
+/// Keepalived reports a transient loss of quorum here.
 #[test]
 fn other_servers_in_place_of_all_keep_the_quorum() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
@@ -304,7 +304,7 @@ fn a_group_without_members_is_none_as_in_2_2_7() {
     assert!(harness.table().is_empty() && harness.checks.is_empty());
 }
 
-/// Keepalived does not notice.
+/// Keepalived ignores these changes.
 #[test]
 fn other_thresholds_scheduler_and_method_are_applied() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
@@ -423,7 +423,7 @@ fn a_drain_goes_on_while_its_server_is_missing_in_an_answer() {
         harness.resolve_to("web.example.com", &both[1..]);
         harness
     };
-    // `drain --wait` takes a server that is not shown for drained.
+    // `drain --wait` treats a server that is not listed as drained.
     let shown =
         |harness: &Harness| harness.core.snapshot(&mut (), harness.now)[0].real_servers.len();
 

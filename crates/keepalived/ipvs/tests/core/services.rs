@@ -1,5 +1,5 @@
-//! Groups, firewall marks, blocks for the same service, and servers behind DNS names. The sequences named
-//! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
+//! Groups, firewall marks, blocks for the same service, and servers behind DNS names. The sequences named "as 2.2.7"
+//! were observed with Keepalived 2.2.7 on a kernel with IPVS.
 
 use standfast_ipvs::core::{Answer, Input, VsKey};
 
@@ -38,7 +38,7 @@ fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
     assert_eq!(table[7], "-> 203.0.113.11:0 1 DR");
 }
 
-/// What a daemon that was killed left in the kernel's table must not stay there as somebody else's.
+/// A server that a killed daemon left in the kernel's table must not be kept as a foreign one.
 #[test]
 fn who_must_not_get_clients_is_excluded() {
     let excluded = |harness: &Harness| {
@@ -83,7 +83,7 @@ fn who_is_missing_in_an_answer_keeps_its_connections() {
     harness.pass(secs(1));
     harness.connections(VS, A, 0, 3);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
-    // Where weight 0 does not keep all new connections away, it is out at once.
+    // If weight 0 would not stop all new connections, the server is removed at once.
     let persistent = text.replace(" real_server", " persistence_timeout 50\n real_server");
     for text in [text.replace("lb_algo rr", "lb_algo dh"), persistent] {
         let mut harness = Harness::new(&text);
@@ -321,7 +321,7 @@ fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
     assert_eq!(harness.table(), all[..3]);
     harness.up("203.0.113.11:443", 0);
     assert_eq!(harness.table(), all);
-    // By a mark the ports cannot be told apart.
+    // A mark does not distinguish the ports.
     let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
     harness.down("203.0.113.11:443", 0);
     assert_eq!(harness.table(), ["FWM 1000 rr"]);
@@ -439,14 +439,14 @@ fn an_order_takes_a_server_that_a_group_has_for_each_port_out_of_that_port() {
     order(&mut harness, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.table()[..3], all[..3]);
     assert_eq!(harness.table()[3..], ["-> 203.0.113.11:443 0 DR"]);
-    // The clients of the other port go on to come: nobody waits for their end.
+    // The other port keeps getting clients, so the drain does not wait for its connections.
     let counted = harness.core.draining().remove(0).destinations;
     assert_eq!(counted.iter().map(|(_, server)| server.port()).collect::<Vec<_>>(), [443]);
     order(&mut harness, OperatorCommand::Disable);
     assert_eq!(harness.table(), all[..3]);
     order(&mut harness, OperatorCommand::Enable);
     assert_eq!(harness.table(), all);
-    // By a mark the ports cannot be told apart.
+    // A mark does not distinguish the ports.
     let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
     order(&mut harness, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.table(), ["FWM 1000 rr", "-> 203.0.113.11:0 0 DR"]);
@@ -547,7 +547,7 @@ fn a_reload_adds_and_removes_the_block_of_a_port() {
     assert_eq!(harness.table()[1..], ["-> 203.0.113.99:0 1 DR"]);
     harness.reload(&text(&[80, 443]));
     assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 2 DR"]);
-    // What the check has found goes along when its block becomes the first.
+    // The check keeps its result when its block becomes the first one.
     harness.weigh("203.0.113.11", 1, Some(probe::Weight::Set(7)));
     harness.reload(&text(&[443]));
     assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 7 DR"]);

@@ -18,20 +18,20 @@ use crate::support::{Scene, ServerCommand, Stage, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
 
-/// What the name server answers: records by name and type; names without any do not exist.
+/// The name server's records, by name and type. Names without records do not exist.
 #[derive(Clone, Default)]
 struct Zone(Arc<Mutex<Answers>>);
 
 #[derive(Default)]
 struct Answers {
     records: HashMap<(String, RecordType), Vec<RData>>,
-    /// It answers nothing but SERVFAIL.
+    /// Respond to all queries with SERVFAIL.
     sick: bool,
-    /// It answers SERVFAIL for these names.
+    /// Respond with SERVFAIL for these names.
     broken: Vec<&'static str>,
-    /// It answers REFUSED for these names.
+    /// Respond with REFUSED for these names.
     refused: Vec<&'static str>,
-    /// Its answers hold for an hour, as those of `/etc/hosts` do, and not for a second.
+    /// Use a TTL of an hour, as for `/etc/hosts`, instead of a second.
     lasting: bool,
 }
 
@@ -243,7 +243,7 @@ fn an_srv_target_that_fails_is_asked_of_the_next_name_server() {
     let stage = scene.start();
     let server = |n: u8| (at(&format!("203.0.113.{n}:80")), 1);
     stage.await_table(VIP, &[1, 2].map(server));
-    // Its denial removes no server.
+    // A negative response from the next name server removes no server.
     next.addresses("b.example.net.", &[]);
     for n in [3, 4] {
         first.addresses("a.example.com.", &[&format!("203.0.113.{n}")]);
@@ -282,7 +282,7 @@ fn enable_reaches_a_server_that_the_answer_lacks() {
     stage.await_table(VIP, &[first, second]);
 }
 
-/// A container that is made anew gets another address, and its old one goes to the next container.
+/// A recreated container gets another address, and its old one goes to the next container.
 #[test]
 fn an_order_for_a_name_stays_with_the_name() {
     for order in [ServerCommand::Disable, ServerCommand::Drain { deadline_ms: None }] {
@@ -415,7 +415,7 @@ fn srv_records_give_port_and_weight() {
         ],
     );
     let stage = scene(&zone, "4", "real_server _web._tcp.example.com {\n }");
-    // The second priority is for clients that cannot reach the first; weight 0 is a small one.
+    // The second priority is only for clients that cannot reach the first; weight 0 becomes 1.
     stage.await_table(VIP, &[(at("203.0.113.1:8001"), 7), (at("203.0.113.2:8002"), 1)]);
     let found_by = stage.status().virtual_servers[0].real_servers[0].found_by.clone();
     assert_eq!(

@@ -27,7 +27,7 @@ fn real_server(at: SocketAddr, more: &str) -> String {
 
 const TCP_CHECK: &str = "TCP_CHECK {\n connect_timeout 1\n retry 0\n }";
 
-/// A listener on an address of its own: its port is not another test's once it is closed.
+/// A listener on a unique address, so that no other test can take its port once it is closed.
 fn listener() -> (TcpListener, SocketAddr) {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let host = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -176,7 +176,7 @@ fn what_is_no_configuration_is_refused_and_the_running_one_stays() {
     stage.order(&ToRole::Reload { generation: 2 }, Some(&file));
     let reason = keepalived_conf::passing::decode(damaged).unwrap_err().to_string();
     stage.await_word(&FromRole::ReloadFailed { generation: 2, reason });
-    // One that somebody could still change is not read.
+    // An unsealed file, which could still change, is not read.
     let open = sys::memfd::create("open").unwrap();
     stage.order(&ToRole::Reload { generation: 3 }, Some(&open));
     let reason = sys::memfd::Mapped::of(&open).unwrap_err().to_string();
@@ -230,7 +230,7 @@ fn what_the_kernel_refuses_is_shown_and_pursued() {
     let refused = stage.status().ipvs.refused;
     assert_eq!(refused.len(), 1, "{refused:?}");
     assert!(refused[0].contains("TCP 198.51.100.1:80 (rr) cannot be added"), "{refused:?}");
-    // The module comes; nobody says so.
+    // The module is loaded, without any notification.
     *stage.kernel.lock() = netlink::ipvs::FakeIpvs::new();
     let (a, b) = two();
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
@@ -367,7 +367,7 @@ fn in_a_large_table_every_service_has_its_turn() {
     for service in services {
         stage.somebody(Request::DelDestination(service.parse().unwrap(), server));
     }
-    // A whole service is missed at once, whoever's turn it is.
+    // A missing service is detected at once, whichever batch is being compared.
     let gone: ServiceKey = "TCP 198.51.2.50:80".parse().unwrap();
     stage.somebody(Request::DelService(gone));
     assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
@@ -397,7 +397,7 @@ fn a_killed_role_s_successor_changes_nothing_and_tells_nobody() {
     let order = ServerCommand::Weight { weight: Some(7) };
     assert!(matches!(stage.server(order, "198.51.100.1:80", &other.to_string()), Reply::Done(_)));
     stage.await_table(VIP, &[(other, 7)]);
-    // A copy of what the dead one had kept; it goes on as nobody's business.
+    // Start a successor on a copy of the saved state. The first process keeps running, and is ignored.
     let mut scene = Scene::new(&(fifo_text(&stage) + &servers));
     scene.kernel = stage.kernel.clone();
     scene.restarts = 1;
@@ -414,7 +414,7 @@ fn a_killed_role_s_successor_changes_nothing_and_tells_nobody() {
     assert_eq!(web.real_servers[1].weight.effective, 7);
     assert!(web.history.is_empty(), "{:?}", web.history);
     assert_eq!(successor.kernel.lock().counts().requests, before);
-    // It goes on: the server that was down comes back by its check.
+    // The checks run again: the server that was down returns.
     let back = TcpListener::bind(good).unwrap();
     successor.await_table(VIP, &[(good, 1), (other, 7)]);
     drop(back);
@@ -540,7 +540,7 @@ fn a_clean_up_leaves_what_a_stop_leaves() {
     }
 }
 
-/// A restart with `-I` costs no client, also if servers start down and have weight 0 then.
+/// A restart with `-I` drops no client, even if servers start down and would have weight 0.
 #[test]
 fn inhibited_servers_keep_their_weight_until_their_first_result() {
     let [(_good, good), (gone, bad)] = [listener(), listener()];

@@ -52,7 +52,7 @@ fn a_server_that_a_file_keeps_out_is_never_in_the_table() {
     let first = file("a") + &service("198.51.100.1", "a");
     scene.text.clone_from(&first);
     let stage = scene.start();
-    // Each service takes one request, and its server none.
+    // Each service takes one request; its server takes none.
     let requests = || stage.kernel.lock().counts().requests;
     assert_eq!(requests(), 1);
     let known_file = first + &service("198.51.100.2", "a");
@@ -77,11 +77,11 @@ fn a_new_check_does_not_get_the_value_of_a_former_path() {
     let stage = scene.start();
     stage.await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
     let before = stage.kernel.lock().counts().requests;
-    // Another server: the same one would begin with the result that it has in the first service.
+    // Use another server: the same one would inherit its result from the first service.
     let second = service("198.51.100.2").replace("203.0.113.2", "203.0.113.3");
     stage.reload(&(new + &service("198.51.100.1") + &second), 2);
     stage.await_table(VIP, &[]);
-    // The new service comes without its server, and the old one loses it.
+    // The new service is added without its server, and the old service loses its server.
     assert_eq!(stage.kernel.lock().counts().requests - before, 2);
 }
 
@@ -123,7 +123,7 @@ fn a_reload_reads_the_files_of_ssl_again() {
     says("contains no PEM certificate");
 }
 
-/// A script that exits with the status that a file names, and tells another file how it was called.
+/// Writes a shell script and returns its path.
 fn script(scene: &Scene, name: &str, text: &str) -> String {
     let path = scene.path(name);
     testkit::write_script(&path, &format!("#!/bin/sh\n{text}\n"));
@@ -134,7 +134,7 @@ fn script(scene: &Scene, name: &str, text: &str) -> String {
 fn a_script_checks_and_scripts_are_told() {
     let mut scene = Scene::new("");
     let (state, told) = (scene.path("state"), scene.path("told"));
-    // Renamed into place: the check would take an empty file for status 0.
+    // Write the status atomically: the check would read an empty file as status 0.
     let draft = scene.path("draft");
     let set_status = |status: &str| {
         std::fs::write(&draft, status).unwrap();
@@ -169,7 +169,7 @@ fn a_script_checks_and_scripts_are_told() {
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         (lines.len() == 5).then_some(lines)
     });
-    // Scripts about one thing run in order; those about the server and the quorum side by side.
+    // Scripts for one subject run in order; those for the server and for the quorum run concurrently.
     let about = |what: &str| -> Vec<&str> {
         lines.iter().filter_map(|line| line.strip_prefix(what)).collect()
     };
@@ -200,7 +200,7 @@ fn checks_wait_while_the_address_is_elsewhere() {
     let check = "TCP_CHECK {\n connect_timeout 1\n connect_ip 127.0.0.1\n connect_port 1\n }";
     let text = web("127.0.0.1", "ha_suspend", check) + &web("198.51.100.1", "ha_suspend", check);
     let stage = Scene::new(&text).start();
-    // Nobody listens on port 1: where the address is, the server goes.
+    // Port 1 is closed, so the server is removed where the address is local.
     stage.await_table("TCP 127.0.0.1:80", &[]);
     let status = stage.status();
     let [here, elsewhere] = &status.virtual_servers[..] else { panic!("{status:?}") };
@@ -252,7 +252,7 @@ fn daemons_that_follow_an_instance_are_not_ours() {
     let both = "global_defs {\n lvs_sync_daemon lo id 7\n}\n".to_owned();
     stage.reload(&(both + &web("198.51.100.1", "", "")), 2);
     assert_eq!(stage.kernel.lock().daemons().unwrap().len(), 2);
-    // From here on they are the failover role's: it stops what it does not want.
+    // From here on the failover role manages them, and stops those that it does not need.
     stage.reload(&(text.to_owned() + &web("198.51.100.1", "", "")), 3);
     assert_eq!(stage.kernel.lock().daemons().unwrap().len(), 2);
 }

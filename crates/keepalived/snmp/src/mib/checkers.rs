@@ -97,7 +97,7 @@ impl Table for Members {
     ];
     type Row<'a> = &'a GroupEntry;
 
-    /// Marks stand before addresses, as in Keepalived.
+    /// Marks come before addresses, as in Keepalived.
     fn keys(world: &MibData) -> Vec<Key> {
         let mut keys = Vec::new();
         for (group, number) in world.model.virtual_server_groups.iter().zip(1_u32..) {
@@ -116,16 +116,16 @@ impl Table for Members {
     }
 }
 
-/// A virtual server: as configured, and as it is.
+/// A virtual server's configuration and current state.
 #[derive(Clone, Copy)]
 pub(super) struct Virtual<'a> {
     pub(super) model: &'a VirtualServer,
-    /// Nothing if the role does not run, or has not heard of it yet.
+    /// `None` if the balancer is not running, or has not loaded this virtual server yet.
     pub(super) now: Option<&'a balancing::VirtualServer>,
 }
 
 impl MibData {
-    /// A virtual server, by its place in the configuration.
+    /// A virtual server, by its index in the configuration.
     pub(super) fn virtual_server(&self, at: usize) -> Option<Virtual<'_>> {
         let model = self.model.virtual_servers.get(at)?;
         let all = self.balancing.as_ref().map_or(&[][..], |all| &all.virtual_servers);
@@ -143,7 +143,7 @@ impl MibData {
                     && (it.protocol.is_empty() || it.protocol == model.protocol.word())
             }
         };
-        // Usually it has the same place there.
+        // It usually has the same index in the balancer's state.
         let now = all.get(at).filter(is_it).or_else(|| all.iter().find(is_it));
         Some(Virtual { model, now })
     }
@@ -319,7 +319,7 @@ impl Table for VirtualServers {
             let prefix = it.model.persistence_granularity.filter(|_| it.model.family == Family::V6);
             gauge(prefix.map_or(u32::MAX, u32::from)).filter(|_| is_here)
         }),
-        // virtualServerHashed: nobody sets it
+        // virtualServerHashed: never set
         column(52, |_| truth(false)),
         // virtualServerSHFallback
         column(53, |it| it.has(SchedulerFlags::FLAG_1)),
@@ -417,10 +417,10 @@ impl Table for TimeOuts {
     }
 }
 
-/// `realServerStateChange`, `virtualServerQuorumStateChange`: what there is to say of an event. It is
-/// about a virtual server, or about `REAL SERVER of VIRTUAL SERVER`.
+/// The trap for an event: `realServerStateChange` or `virtualServerQuorumStateChange`. The event's subject is a virtual
+/// server, or `REAL SERVER of VIRTUAL SERVER`.
 ///
-/// The state is the event's: it may have changed again before the rest was looked up.
+/// The state comes from the event, because it may have changed again before the snapshot was taken.
 pub(super) fn trap(world: &MibData, event: &Record) -> Option<Trap> {
     let subject = event.subject.as_deref()?;
     let status = truth(event.to.as_deref() == Some(Health::Up.word()));
@@ -440,7 +440,7 @@ pub(super) fn trap(world: &MibData, event: &Record) -> Option<Trap> {
     Some(Trap::new(keepalived![3, 5, 0, 1], [values, named(world)].concat()))
 }
 
-/// What the daemon says at its end of each virtual server.
+/// The shutdown trap of each virtual server.
 pub(super) fn farewell(world: &MibData) -> Vec<Trap> {
     const SHUTDOWN: i32 = 3;
     let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
@@ -463,7 +463,7 @@ fn objects_of(it: &Virtual<'_>, ids: &[u32]) -> Vec<(Oid, Shown)> {
     ids.iter().map(object).collect()
 }
 
-/// Which virtual server it is.
+/// The objects that identify a virtual server.
 fn which(it: &Virtual<'_>) -> Vec<(Oid, Shown)> {
     let ids: &[u32] = match it.model.service {
         Service::FwMark(_) => &[2, 4],

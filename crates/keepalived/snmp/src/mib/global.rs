@@ -59,7 +59,7 @@ impl Table for Daemon {
 struct Mailing;
 
 impl Mailing {
-    /// The server's address. Of one with a name it is not known: roles look it up for each mail.
+    /// The server's address; unspecified for a host name, which the roles resolve for each mail.
     fn server(mail: &Mail) -> IpAddr {
         let host = mail.server.as_ref().and_then(|(host, _)| host.parse().ok());
         host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))

@@ -157,11 +157,11 @@ impl Table for Routes {
         column(25, |it| metric(it.0, Metric::AdvMss)),
         // vrrpRouteAdvmssLock
         column(26, |it| lock(it.0, Metric::AdvMss)),
-        // vrrpRouteRTT: the kernel has eighths of a millisecond
+        // vrrpRouteRTT: the kernel's unit is 1/8 ms
         column(27, |it| gauge(it.0.metrics.values.get(&Metric::Rtt)? / 8)),
         // vrrpRouteRTTLock
         column(28, |it| lock(it.0, Metric::Rtt)),
-        // vrrpRouteRTTvar: quarters
+        // vrrpRouteRTTvar: the kernel's unit is 1/4 ms
         column(29, |it| gauge(it.0.metrics.values.get(&Metric::RttVar)? / 4)),
         // vrrpRouteRTTvarLock
         column(30, |it| lock(it.0, Metric::RttVar)),
@@ -235,7 +235,7 @@ impl Table for Routes {
 /// The kernel's number of the table `main`.
 const MAIN: u32 = 254;
 
-/// The way of a route that has only one. Where there are several, each has a weight.
+/// The next hop of a single-path route. The hops of a multipath route have weights.
 fn only(route: &Route) -> Option<&NextHop> {
     route.hops.first().filter(|hop| hop.weight == 0)
 }
@@ -288,7 +288,7 @@ fn encap(hop: Option<&NextHop>, part: Part) -> Shown {
     }
 }
 
-/// The ways of routes that have several.
+/// The next hops of multipath routes.
 struct NextHops;
 
 impl Table for NextHops {
@@ -451,12 +451,12 @@ impl Table for Rules {
     }
 }
 
-/// Where packets of one side come from or go to: all that a rule could say once.
+/// The `from` selector of a rule, or else its `to` selector: the obsolete columns can show only one.
 fn one_side(rule: &Rule) -> Option<(&'static str, Network)> {
     rule.from.map(|from| ("from", from)).or(rule.to.map(|to| ("to", to)))
 }
 
-/// The table in which a rule has packets' routes looked up.
+/// The routing table of a `lookup` rule.
 fn lookup(rule: &Rule) -> Shown {
     match rule.action {
         RuleAction::Lookup(table) => gauge(table),

@@ -21,7 +21,7 @@ pub(super) fn number(state: Option<State>) -> i32 {
         Some(State::Backup) => 1,
         Some(State::Master) => 2,
         Some(State::Fault) => 3,
-        // The role that knows does not run.
+        // The failover role is not running.
         None => 4,
     }
 }
@@ -84,27 +84,27 @@ impl Table for Members {
     }
 }
 
-/// A virtual router: as configured, and as it is.
+/// A virtual router's configuration and current state.
 #[derive(Clone, Copy)]
 pub(super) struct Router<'a> {
     pub(super) model: &'a Instance,
-    /// Nothing if the role does not run, or has not heard of it yet.
+    /// `None` if the failover role is not running, or has not loaded this router yet.
     pub(super) now: Option<&'a snapshot::Instance>,
     pub(super) world: &'a MibData,
 }
 
 impl MibData {
-    /// A virtual router, by its place in the configuration.
+    /// A virtual router, by its index in the configuration.
     pub(super) fn router(&self, at: usize) -> Option<Router<'_>> {
         let model = self.model.vrrp.get(at)?;
         let all = self.failover.as_ref().map_or(&[][..], |snapshot| &snapshot.instances);
-        // Usually it has the same place there.
+        // It usually has the same index in the snapshot.
         let here = all.get(at).filter(|it| model.name == *it.name);
         let now = here.or_else(|| all.iter().find(|it| model.name == *it.name));
         Some(Router { model, now, world: self })
     }
 
-    /// The kernel's number of an interface.
+    /// The state of an interface, by name.
     pub(super) fn interface(&self, name: &str) -> Option<&snapshot::Interface> {
         let mut all = self.failover.iter().flat_map(|snapshot| &snapshot.interfaces);
         all.find(|interface| interface.name == name)
@@ -115,7 +115,7 @@ impl<'a> Router<'a> {
     /// The interface of its addresses: its own device if it has one.
     pub(super) fn device(&self) -> Option<&'a str> {
         let own = self.model.own_device.as_ref().map(OwnDevice::name);
-        // It may have another name than a start would give it.
+        // The running device may have another name than the configuration would give it.
         let now = self.now.map(|it| it.settings.vmac_interface.as_str());
         now.filter(|name| !name.is_empty()).or(own).or(self.model.interface.as_deref())
     }
@@ -183,7 +183,7 @@ impl Table for Instances {
         column(25, |it| command(it.model.notify.stop.as_ref())),
         // vrrpInstanceScript
         column(26, |it| command(it.model.notify.any.as_ref())),
-        // vrrpInstanceAccept: only VRRPv3 knows it
+        // vrrpInstanceAccept: VRRPv3 only
         column(27, |it| match it.model.version {
             Version::V2 => int(0),
             Version::V3 => truth(it.model.accept),

@@ -53,7 +53,7 @@ macro_rules! rfc6527 {
 }
 pub(crate) use rfc6527;
 
-/// What the objects show.
+/// The data from which the objects are computed.
 #[derive(Debug)]
 pub(crate) struct MibData {
     /// The configuration, without its secrets.
@@ -62,7 +62,7 @@ pub(crate) struct MibData {
     pub(crate) failover: Option<Snapshot>,
     /// The balancer's state, if it runs.
     pub(crate) balancing: Option<Balancing>,
-    /// A time, and what `sysUpTime` was then.
+    /// A wall-clock time, and the value of `sysUpTime` at that time.
     pub(crate) uptime: (Timestamp, u32),
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Mib {
 }
 
 impl Mib {
-    /// The objects that the configuration asks for.
+    /// The objects that the configuration enables.
     pub(crate) fn new(world: MibData) -> Self {
         let wanted = &world.model.global.snmp;
         let mut tables = Vec::new();
@@ -118,7 +118,7 @@ impl Mib {
     }
 }
 
-/// The subtrees that the configuration asks for.
+/// The subtrees that the configuration enables.
 pub(crate) fn subtrees(wanted: &Snmp) -> Vec<Oid> {
     let all = [
         (wanted.vrrp || wanted.checker, Oid::from(keepalived![1])),

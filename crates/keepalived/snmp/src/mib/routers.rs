@@ -14,7 +14,7 @@ use super::show::int;
 use super::table::{Key, Shown};
 
 impl Router<'_> {
-    /// The numbers of interface and virtual router. Without an interface it is in neither MIB.
+    /// The interface index and VRID. A router without an interface is in neither MIB.
     pub(super) fn index(&self) -> Option<Vec<u32>> {
         let interface = self.world.interface(self.model.interface.as_deref()?)?;
         Some(vec![interface.index?, self.model.vrid.get().into()])
@@ -29,7 +29,7 @@ impl Router<'_> {
         })
     }
 
-    /// The hardware address that its addresses have.
+    /// The MAC address of its virtual IPs.
     pub(super) fn mac(&self) -> Shown {
         let vrid = self.model.vrid.get();
         let family = if self.model.family == Family::V4 { 1 } else { 2 };
@@ -68,8 +68,7 @@ impl Router<'_> {
         }
     }
 
-    /// When it left `initialize`; nothing while it is there. The role's start, if that is too long ago to
-    /// be remembered.
+    /// When it left `initialize`; `None` while it is in that state. If the history is too short, the role's start time.
     pub(super) fn active_since(&self) -> Option<Timestamp> {
         let now = self.now.filter(|now| matches!(now.state, State::Backup | State::Master))?;
         let inactive = [State::Init, State::Fault].map(State::word);

@@ -23,7 +23,7 @@ pub(super) fn tables() -> [Box<dyn Objects>; 5] {
 /// RowStatus: the row is in use.
 const ACTIVE: i32 = 1;
 
-/// Virtual routers of VRRPv2 are here, by interface and VRID.
+/// The index of a VRRPv2 router: interface and VRID.
 pub(super) fn index(router: &Router<'_>) -> Option<Vec<u32>> {
     router.index().filter(|_| router.model.version == Version::V2)
 }
@@ -136,7 +136,7 @@ impl Table for Errors {
         column(1, |world| counter(world.sum(|it| it.checksum_err))),
         // vrrpRouterVersionErrors
         column(2, |world| counter(world.sum(|it| it.version_err))),
-        // vrrpRouterVrIdErrors: adverts of others are none
+        // vrrpRouterVrIdErrors: adverts for other VRIDs are not counted as errors
         column(3, |_| counter(0)),
     ];
     type Row<'a> = &'a MibData;

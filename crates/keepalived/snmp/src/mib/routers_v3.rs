@@ -96,7 +96,7 @@ impl Table for Errors {
         column(1, |world| counter64(world.sum(|it| it.checksum_err))),
         // vrrpv3RouterVersionErrors
         column(2, |world| counter64(world.sum(|it| it.version_err))),
-        // vrrpv3RouterVrIdErrors: adverts of others are none
+        // vrrpv3RouterVrIdErrors: adverts for other VRIDs are not counted as errors
         column(3, |_| counter64(0)),
         // vrrpv3GlobalStatisticsDiscontinuityTime
         column(4, |_| Some(Value::Ticks(0))),

@@ -16,15 +16,13 @@ use super::show::{
 use super::table::{Column, Key, RowPosition, Shown, Table, column, shown};
 use super::{Mib, MibData, keepalived};
 
-/// The table.
 pub(super) struct Servers;
 
-/// A row.
 #[derive(Clone, Copy)]
 pub(super) enum Server<'a> {
     /// `sorry_server`
     Sorry(&'a SorryServer, Option<&'a balancing::SorryServer>),
-    /// As it is, and as configured. Of one DNS name there may be several.
+    /// The current state and the configuration. One DNS name may have several servers.
     Real(&'a balancing::RealServer, Option<&'a RealServer>),
 }
 
@@ -40,7 +38,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// What only real servers have.
+    /// The state of a real server; `None` for the sorry server.
     fn real(&self) -> Option<&'a balancing::RealServer> {
         match self {
             Self::Sorry(..) => None,
@@ -73,7 +71,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// When its first check runs.
+    /// The schedule of its first check.
     fn timing(&self) -> Option<&'a Timing> {
         Some(&self.model()?.checkers.first()?.schedule)
     }
@@ -206,7 +204,7 @@ impl Table for Servers {
     }
 }
 
-/// A server, by its place in the table. The sorry server is the first.
+/// A server, by its index in the table. The sorry server is the first.
 fn server<'a>(of: &Virtual<'a>, at: usize) -> Option<Server<'a>> {
     let at = match (&of.model.sorry_server, at) {
         (Some(sorry), 0) => {
@@ -238,13 +236,13 @@ pub(super) fn objects_of(of: &Virtual<'_>, name: &str, ids: &[u32]) -> Option<Ve
     Some(ids.iter().map(object).collect())
 }
 
-/// The column that traps tell.
+/// The column that traps report.
 pub(super) const STATUS: u32 = 6;
 /// The column that can be written.
 const WEIGHT: u32 = 7;
 
 impl Mib {
-    /// The real server whose weight an object is.
+    /// The real server whose weight has this object name.
     pub(crate) fn weight_of(
         &self,
         name: &[u32],

@@ -9,17 +9,17 @@ use netlink::ipvs::{Forwarding, Tunnel, TunnelChecksum};
 
 use super::table::Shown;
 
-/// An INTEGER. What does not fit is cut.
+/// An INTEGER, saturated at its maximum.
 pub(super) fn int(number: impl TryInto<i32>) -> Shown {
     Some(Value::Integer(number.try_into().unwrap_or(i32::MAX)))
 }
 
-/// An Unsigned32 or Gauge32. What does not fit is cut.
+/// An Unsigned32 or Gauge32, saturated at its maximum.
 pub(super) fn gauge(number: impl TryInto<u32>) -> Shown {
     Some(Value::Gauge(number.try_into().unwrap_or(u32::MAX)))
 }
 
-/// A Counter32, which begins again after its end.
+/// A Counter32, which wraps around.
 pub(super) fn counter(number: u64) -> Shown {
     Some(Value::Counter(number as u32))
 }
@@ -72,12 +72,12 @@ pub(super) fn command(command: Option<&Command>) -> Shown {
     text(&format!("'{}'", command?.name()))
 }
 
-/// The lower half of a number that has no type of its own in SNMP.
+/// The lower 32 bits of a 64-bit gauge, for which SNMP has no type.
 pub(super) fn low(number: u64) -> Shown {
     gauge(number & u64::from(u32::MAX))
 }
 
-/// The upper half.
+/// The upper 32 bits.
 pub(super) fn high(number: u64) -> Shown {
     gauge(number >> 32)
 }

@@ -9,26 +9,26 @@ use agentx::{Oid, Range, Value, VarBind};
 
 use super::MibData;
 
-/// A table, or the objects beside it.
+/// A table, or a group of scalar objects.
 pub(super) trait Table: 'static {
-    /// The objects stand below this one.
+    /// The OID prefix of its objects.
     const ENTRY: &'static [u32];
     /// The columns, in the order of their numbers.
     const COLUMNS: &'static [Column<Self>];
-    /// What the columns look at.
+    /// The data from which the columns compute their values.
     type Row<'a>;
 
-    /// The rows that there are.
+    /// The keys of the existing rows.
     fn keys(world: &MibData) -> Vec<Key>;
 
-    /// A row, by its place.
+    /// The row at a position.
     fn row(world: &MibData, place: RowPosition) -> Option<Self::Row<'_>>;
 }
 
-/// Where a row's data are: positions in lists, as the table has them.
+/// The location of a row's data: list indexes, whose meaning depends on the table.
 pub(super) type RowPosition = [usize; 3];
 
-/// A row: its index, and where its data are.
+/// A row's SNMP index and the location of its data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     index: Vec<u32>,
@@ -54,12 +54,11 @@ impl Key {
     }
 }
 
-/// What an object shows: nothing where it does not exist for this row.
+/// An object's value; `None` if it does not exist for this row.
 pub(super) type Shown = Option<Value>;
 
-/// A column.
 pub(super) struct Column<T: Table + ?Sized> {
-    /// Its number.
+    /// The column's sub-identifier.
     id: u32,
     show: for<'a> fn(&T::Row<'a>) -> Shown,
 }
@@ -72,13 +71,13 @@ pub(super) const fn column<T: Table + ?Sized>(
     Column { id, show }
 }
 
-/// What a column shows of a row.
+/// The value of a column in a row.
 pub(super) fn shown<T: Table>(row: &T::Row<'_>, id: u32) -> Shown {
     let column = T::COLUMNS.iter().find(|column| column.id == id)?;
     (column.show)(row)
 }
 
-/// A table with the rows that it has at the moment.
+/// A table with its current rows.
 pub(super) struct Rows<T> {
     keys: OnceCell<Vec<Key>>,
     table: std::marker::PhantomData<T>,
@@ -86,7 +85,7 @@ pub(super) struct Rows<T> {
 
 /// A table of any type.
 pub(super) trait Objects {
-    /// Its objects stand below this one.
+    /// The OID prefix of its objects.
     fn entry(&self) -> &'static [u32];
 
     /// The value of an object of this table.
@@ -96,7 +95,7 @@ pub(super) trait Objects {
     fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
 }
 
-/// A table whose rows are found when somebody asks.
+/// A table whose rows are computed on first use.
 pub(super) fn objects<T: Table>() -> Box<dyn Objects> {
     Box::new(Rows::<T> { keys: OnceCell::new(), table: std::marker::PhantomData })
 }
@@ -106,7 +105,7 @@ impl<T: Table> Rows<T> {
         self.keys.get_or_init(|| {
             let mut keys = T::keys(world);
             keys.sort_unstable();
-            // Two rows of one index: the second could not be asked for.
+            // Of two rows with the same index, the second could not be requested.
             keys.dedup_by(|second, first| second.index == first.index);
             keys
         })
@@ -172,8 +171,8 @@ pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) ->
     value
 }
 
-/// The first object of a range, in tables that are ordered by their entries. Objects beside a table
-/// may stand before and after it.
+/// The first object of a range, in tables that are ordered by their entries. The scalar objects of a group may come
+/// before and after a table.
 pub(super) fn next(tables: &[Box<dyn Objects>], world: &MibData, range: &Range) -> VarBind {
     let mut first: Option<VarBind> = None;
     for table in tables {

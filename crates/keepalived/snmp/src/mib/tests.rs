@@ -1,4 +1,4 @@
-//! The objects, without other roles: order, search, and what becomes of secrets.
+//! Tests of the objects without other roles: ordering, search, traps, and removal of secrets.
 
 use std::rc::Rc;
 
@@ -108,7 +108,7 @@ fn a_walk_meets_every_object_once_and_in_order() {
         walked.push(next);
     }
     let has = |name: &[u32]| walked.iter().any(|it| it.name[..] == *name);
-    // The recipients stand between the other objects of mail.
+    // The recipient table lies between the other mail objects.
     for name in [keepalived![1, 3, 4, 0], keepalived![1, 3, 6, 0]] {
         assert_eq!(has(&name), name[11] == 6, "{name:?}");
     }
@@ -145,7 +145,7 @@ fn event(subject: &str, kind: &str, from: &str, to: &str) -> Record {
     }
 }
 
-/// Both are up again when the traps are made.
+/// Both are up again when the traps are created.
 #[test]
 fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
     let marked = |name: &str, ip_version, server: &str| VirtualServer {

@@ -7,7 +7,7 @@ use super::show::{int, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
 use super::{MibData, keepalived};
 
-/// A table: its name, its number, its first column, whose tracks, and which.
+/// Defines tables. Each line has the type name, table number, first column, list of owners and list of tracked objects.
 macro_rules! tracked {
     ($($name:ident, $table:literal, $first:literal, $owners:ident, $list:ident;)*) => {
         pub(super) fn tables() -> Vec<Box<dyn Objects>> {

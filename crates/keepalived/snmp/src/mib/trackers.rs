@@ -13,7 +13,7 @@ pub(super) fn tables() -> [Box<dyn Objects>; 4] {
     [objects::<Scripts>(), objects::<Files>(), objects::<Sessions>(), objects::<Processes>()]
 }
 
-/// Rows for those that somebody tracks.
+/// Rows for the objects that are tracked.
 fn tracked<'a>(
     world: &MibData,
     names: impl Iterator<Item = &'a str>,
@@ -157,7 +157,7 @@ impl Table for Processes {
         column(11, |(process, _)| micros(process.terminate_delay)),
         // vrrpProcessFullCommand
         column(12, |(process, _)| truth(process.full_command)),
-        // vrrpProcessCurProc: the detail begins with it
+        // vrrpProcessCurProc: the first word of the detail
         column(13, |(_, now)| {
             let count = now.and_then(|now| now.detail.split(' ').next()?.parse::<i32>().ok());
             int(count.unwrap_or(0))

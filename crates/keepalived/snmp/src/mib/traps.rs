@@ -14,7 +14,7 @@ use super::show::{int, text};
 use super::table::Shown;
 use super::{Mib, checkers, keepalived, rfc2787, rfc6527, routers_v2, routers_v3};
 
-/// A notification: its name, and the objects that it tells.
+/// A notification: its name and its objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trap {
     pub(crate) name: Oid,
@@ -41,24 +41,24 @@ pub(super) fn router_id(model: &Model) -> String {
     model.global.router_id.clone().unwrap_or_else(sys::users::host_name)
 }
 
-/// What Keepalived's MIB says of transitions. A sync group has the state that all of its members have;
-/// one in FAULT is enough.
+/// Creates the state-change traps of Keepalived's MIB. A sync group has the state that all its members have, or FAULT
+/// if any member has it.
 #[derive(Debug, Default)]
 pub(crate) struct Transitions {
-    /// The states of virtual routers, as far as they are known, and of the groups that were told.
+    /// The known states of virtual routers, and the last reported states of groups.
     states: HashMap<String, State>,
     groups: HashMap<String, State>,
 }
 
 impl Transitions {
-    /// `vrrpInstanceStateChange`, `vrrpSyncGroupStateChange`: what there is to say of an event.
+    /// The traps for an event: `vrrpInstanceStateChange`, `vrrpSyncGroupStateChange`.
     pub(crate) fn traps(&mut self, event: &Record, model: &Model) -> Vec<Trap> {
         let (Some(name), Some(to)) = (event.subject.as_deref(), event.to.as_deref()) else {
             return Vec::new();
         };
         let states = [State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to);
-        // At the end [`Mib::farewell`] tells more.
+        // The shutdown is reported by [`Mib::farewell`] instead.
         let (Some(state), "transition") = (state, event.kind.as_str()) else { return Vec::new() };
         self.states.insert(name.to_owned(), state);
         let instance = instance_changed(model, name, number(Some(state)));
@@ -74,8 +74,8 @@ impl Transitions {
         self.groups.retain(|name, _| is_wanted && is_group(name.as_str()));
     }
 
-    /// After a reload: groups whose state has changed because a member has left. The others may have been heard
-    /// before the configuration came, when that one still counted.
+    /// After a reload: the traps of groups whose state has changed because a member left. The other members' events may
+    /// have arrived before the new configuration, while that member still counted.
     pub(crate) fn regroup(&mut self, model: &Model) -> Vec<Trap> {
         let mut traps = Vec::new();
         for group in &model.sync_groups {
@@ -123,7 +123,7 @@ fn group_changed(model: &Model, name: &str, state: i32) -> Trap {
     Trap::new(keepalived![2, 10, 0, 1], values)
 }
 
-/// Whether [`Mib::traps`] has something to say of an event.
+/// Whether [`Mib::traps`] has traps for an event.
 pub(crate) fn needs_facts(event: &Record, model: &Model) -> bool {
     let wanted = &model.global.snmp;
     match event.kind.as_str() {
@@ -137,7 +137,7 @@ pub(crate) fn needs_facts(event: &Record, model: &Model) -> bool {
 const MASTER: &str = State::Master.word();
 
 impl Mib {
-    /// What the daemon says at its end of each virtual router, sync group and virtual server.
+    /// The shutdown trap of each virtual router, sync group and virtual server.
     pub(crate) fn farewell(&self) -> Vec<Trap> {
         let model = &self.world.model;
         let mut traps = Vec::new();
@@ -155,7 +155,7 @@ impl Mib {
         traps
     }
 
-    /// What there is to say of an event, with what is known after it.
+    /// The traps for an event, with values from a snapshot taken after it.
     pub(crate) fn traps(&self, event: &Record) -> Vec<Trap> {
         let Some(subject) = event.subject.as_deref() else { return Vec::new() };
         if !needs_facts(event, &self.world.model) {
@@ -209,7 +209,7 @@ impl Mib {
         [old, new]
     }
 
-    /// A notification with objects as they can be asked for.
+    /// A notification with the current values of these objects.
     fn trap(&self, name: impl Into<Oid>, objects: impl IntoIterator<Item = Oid>) -> Trap {
         let value = |name: Oid| {
             let value = Some(self.get(&name));

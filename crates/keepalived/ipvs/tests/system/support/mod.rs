@@ -59,17 +59,17 @@ impl IpvsKernel for Shared {
     }
 }
 
-/// What a role in a test begins with.
+/// The initial conditions of a role under test.
 pub(crate) struct Scene {
     pub(crate) text: String,
     pub(crate) kernel: Shared,
     /// Whether the kernel has IPVS.
     pub(crate) ipvs: Arc<AtomicBool>,
-    /// Attempts that it takes to load its module.
+    /// How many attempts it takes to load the module.
     pub(crate) loads_needed: u32,
     pub(crate) keep_services: bool,
     pub(crate) restarts: u32,
-    /// It only cleans up after another process.
+    /// The role only cleans up after another process.
     release: bool,
     pub(crate) directory: Arc<tempfile::TempDir>,
     pub(crate) names: Option<Box<dyn FnOnce() -> Source + Send>>,
@@ -189,7 +189,7 @@ pub(crate) fn passed(text: &str) -> File {
     sys::memfd::sealed_by("test", |to| keepalived_conf::passing::encode(&model, share, to)).unwrap()
 }
 
-/// Waits until something is so.
+/// Polls until `condition` returns a value.
 pub(crate) fn eventually<T>(what: &str, mut check_drift: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
@@ -332,19 +332,19 @@ impl Stage {
         }
     }
 
-    /// What somebody else does to the table.
+    /// Changes the table as another program would.
     pub(crate) fn somebody(&self, request: Request) {
         assert_eq!(self.kernel.lock().apply(&[request]), [Ok(())]);
     }
 
-    /// Stops the role; the kernel is left as it leaves it.
+    /// Stops the role and returns the kernel.
     pub(crate) fn stop(mut self) -> Shared {
         self.order(&ToRole::Stop, None);
         self.thread.take().unwrap().join().unwrap();
         self.kernel.clone()
     }
 
-    /// The supervisor goes away without a word.
+    /// Simulates the exit of the supervisor, without a stop command.
     pub(crate) fn orphan(mut self) -> Shared {
         self.channel = None;
         self.thread.take().unwrap().join().unwrap();
@@ -354,7 +354,7 @@ impl Stage {
 
 impl Drop for Stage {
     fn drop(&mut self) {
-        // The channel's end ends the role, also when a test fails.
+        // Closing the channel stops the role, even when a test fails.
         self.channel = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
