@@ -49,10 +49,10 @@ pub fn listen_again(socket: &Socket, backlog: i32) -> io::Result<()> {
 }
 
 fn is_shut_down(socket: &Socket) -> bool {
-    let mut asked = libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLRDHUP, revents: 0 };
+    let mut polled = libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: the pointer is to one live local.
-    let ready = unsafe { libc::poll(&raw mut asked, 1, 0) };
-    ready > 0 && asked.revents & libc::POLLRDHUP != 0
+    let ready = unsafe { libc::poll(&raw mut polled, 1, 0) };
+    ready > 0 && polled.revents & libc::POLLRDHUP != 0
 }
 
 /// Sets the size of the send buffer. With `CAP_NET_ADMIN` it may be beyond `net.core.wmem_max`.
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_that_was_shut_down_has_working_connections_again() {
+    fn shut_down_socket_accepts_working_connections_after_listen_again() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         // It fails, but leaves the same mark as `ss -K`.

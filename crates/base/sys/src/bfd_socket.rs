@@ -198,7 +198,7 @@ mod tests {
             let (receiver, port) = ports
                 .find_map(|port| Some((Receiver::open(family, port).ok()?, port)))
                 .expect("a free port");
-            let taken = Receiver::open(family, port).expect_err("one program has the port");
+            let taken = Receiver::open(family, port).expect_err("the port is in use");
             assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
             let sender = Sender::open(family).unwrap();
             let packet = |source, hop_limit, bytes| Packet {
@@ -216,11 +216,11 @@ mod tests {
             let sent = [packet(address, 255, b"first"), packet(unspecified, 64, b"second")];
             assert!(sender.send(&sent).is_empty());
             let mut batch = RecvBatch::new(4, 64);
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             let until = Instant::now() + Duration::from_secs(10);
-            while heard.len() < 2 && Instant::now() < until {
+            while received.len() < 2 && Instant::now() < until {
                 receiver.receive(&mut batch).unwrap();
-                heard.extend(batch.iter().map(|it| {
+                received.extend(batch.iter().map(|it| {
                     assert_eq!(it.destination, Some(address));
                     assert_ne!(it.ifindex, 0);
                     let age = unix_now().saturating_sub(it.stamp.expect("the kernel's time"));
@@ -228,8 +228,8 @@ mod tests {
                     (it.source, it.hop_limit, it.bytes.to_vec())
                 }));
             }
-            assert_eq!(heard[0], (Some(address), Some(255), b"first".to_vec()));
-            assert_eq!((heard[1].1, &heard[1].2[..]), (Some(64), &b"second"[..]));
+            assert_eq!(received[0], (Some(address), Some(255), b"first".to_vec()));
+            assert_eq!((received[1].1, &received[1].2[..]), (Some(64), &b"second"[..]));
         }
     }
 }

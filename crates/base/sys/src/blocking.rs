@@ -17,14 +17,14 @@ static THREADS: Semaphore = Semaphore::const_new(512);
 pub async fn call<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let turn = THREADS.acquire().await.map_err(io::Error::other)?;
-    let (tell, told) = oneshot::channel();
+    let permit = THREADS.acquire().await.map_err(io::Error::other)?;
+    let (sender, receiver) = oneshot::channel();
     std::thread::Builder::new().name("blocking".to_owned()).spawn(move || {
         // The caller may have been cancelled.
-        let _ = tell.send(work());
-        drop(turn);
+        let _ = sender.send(work());
+        drop(permit);
     })?;
-    told.await.map_err(io::Error::other)?
+    receiver.await.map_err(io::Error::other)?
 }
 
 /// Resolves a host name with the system's resolver.

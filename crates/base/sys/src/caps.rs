@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_up_is_gone() {
+    fn dropped_capabilities_cannot_be_regained() {
         // Capabilities are per thread.
         thread::spawn(|| {
             let before = read().unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_the_kernel_s() {
+    fn capability_numbers_match_the_kernel() {
         let kernel = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = kernel.lines().find_map(|line| line.strip_prefix("CapEff:\t")).unwrap();
         let effective = u64::from_str_radix(line, 16).unwrap();

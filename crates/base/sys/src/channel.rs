@@ -121,7 +121,7 @@ impl Channel {
     /// # Errors
     /// `InvalidData` for a message that is too long for [`Channel::send`].
     pub fn receive(&self) -> io::Result<Incoming> {
-        self.take(false)
+        self.receive_with(false)
     }
 
     /// Like [`Self::receive`], for a process that may be at its descriptor limit: if a message's descriptors do not all
@@ -130,10 +130,10 @@ impl Channel {
     /// # Errors
     /// See [`Self::receive`].
     pub fn receive_at_limit(&self) -> io::Result<Incoming> {
-        self.take(true)
+        self.receive_with(true)
     }
 
-    fn take(&self, may_be_bare: bool) -> io::Result<Incoming> {
+    fn receive_with(&self, may_lose_descriptors: bool) -> io::Result<Incoming> {
         let mut buffer = vec![0; MAX_MESSAGE];
         let mut control = cmsg_space!([RawFd; MAX_DESCRIPTORS]);
         let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;
@@ -149,14 +149,15 @@ impl Channel {
                     Err(error) => return Err(error.into()),
                 }
             };
-            let descriptors = match may_be_bare && message.flags.contains(MsgFlags::MSG_CTRUNC) {
-                true => None,
-                false => Some(descriptors_of(&message)?),
-            };
+            let descriptors =
+                match may_lose_descriptors && message.flags.contains(MsgFlags::MSG_CTRUNC) {
+                    true => None,
+                    false => Some(descriptors_of(&message)?),
+                };
             (message.bytes, message.flags.contains(MsgFlags::MSG_TRUNC), descriptors)
         };
         let descriptors = descriptors.unwrap_or_else(|| {
-            close_some(&control);
+            close_truncated_descriptors(&control);
             Vec::new()
         });
         if truncated {
@@ -206,7 +207,7 @@ fn descriptors_of(message: &RecvMsg<'_, '_, ()>) -> io::Result<Vec<OwnedFd>> {
 }
 
 /// Closes the descriptors of a truncated control message. `control` must have been zeroed before `recvmsg`.
-fn close_some(control: &[u8]) {
+fn close_truncated_descriptors(control: &[u8]) {
     let Some((head, numbers)) = control.split_at_checked(size_of::<libc::cmsghdr>()) else {
         return;
     };
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_keep_their_borders() {
+    fn message_boundaries_are_preserved() {
         let (one, other) = Channel::pair().unwrap();
         assert!(matches!(other.receive().unwrap(), Incoming::Empty));
         let long = vec![7; MAX_MESSAGE];
@@ -287,16 +288,16 @@ mod tests {
         one.send(b"x", &[file.as_fd(), one.as_fd()]).unwrap();
         let (_, mut descriptors) = message(&other);
         assert_eq!(descriptors.len(), 2);
-        let there = std::fs::File::from(descriptors.remove(0));
-        assert_eq!(memfd::read_all(&there, 100).unwrap(), b"over there");
+        let received = std::fs::File::from(descriptors.remove(0));
+        assert_eq!(memfd::read_all(&received, 100).unwrap(), b"over there");
         let again = Channel::from_fd(descriptors.remove(0)).unwrap();
         again.send(b"y", &[]).unwrap();
         assert_eq!(message(&other).0, b"y");
-        assert!(Channel::from_fd(there.into()).is_err());
+        assert!(Channel::from_fd(received.into()).is_err());
     }
 
     #[test]
-    fn a_full_channel_would_block_and_a_closed_one_says_so() {
+    fn full_channel_would_block_and_closed_channel_is_reported() {
         let (one, other) = Channel::pair().unwrap();
         let long = vec![7; MAX_MESSAGE];
         let mut sent = 0;

@@ -44,19 +44,19 @@ pub(crate) fn load() {
 }
 
 /// Hashes a password with the method and salt of the hash `setting`. `None`: the system does not support that method.
-pub fn crypt(password: &[u8], like: &str) -> Option<String> {
+pub fn crypt(password: &[u8], setting: &str) -> Option<String> {
     let function = function()?;
-    let (password, like) = (CString::new(password).ok()?, CString::new(like).ok()?);
+    let (password, setting) = (CString::new(password).ok()?, CString::new(setting).ok()?);
     let mut data = vec![0_u64; DATA / 8];
     // SAFETY: both strings are NUL-terminated, and `data` is zeroed and large enough for any version.
-    let made = unsafe { function(password.as_ptr(), like.as_ptr(), data.as_mut_ptr().cast()) };
-    if made.is_null() {
+    let hashed = unsafe { function(password.as_ptr(), setting.as_ptr(), data.as_mut_ptr().cast()) };
+    if hashed.is_null() {
         return None;
     }
     // SAFETY: it points to a NUL-terminated string in `data`.
-    let made = unsafe { CStr::from_ptr(made) }.to_str().ok()?;
+    let hashed = unsafe { CStr::from_ptr(hashed) }.to_str().ok()?;
     // `*0` and `*1` indicate a failure.
-    (!made.starts_with('*')).then(|| made.to_owned())
+    (!hashed.starts_with('*')).then(|| hashed.to_owned())
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_system_knows_bcrypt() {
+    fn system_library_supports_bcrypt() {
         // The library may not be installed.
         if function().is_some() {
             let hash = "$2y$04$abcdefghijklmnopqrstuuyvPXIbu7xe6/CED2DzX8z6Si09MlzlW";

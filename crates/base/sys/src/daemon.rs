@@ -31,7 +31,7 @@ pub struct Starting {
     /// Without a report the pipe stays open until the daemon exits, by when it has logged the reason and closed its
     /// ports.
     pipe: ManuallyDrop<File>,
-    silence: DevNull,
+    dev_null: DevNull,
 }
 
 impl Starting {
@@ -41,7 +41,7 @@ impl Starting {
     /// # Errors
     /// Out of descriptors.
     pub fn ready(self) -> io::Result<()> {
-        self.silence.replace_stdio()?;
+        self.dev_null.replace_stdio()?;
         self.finish(0)
     }
 
@@ -71,7 +71,7 @@ impl Starting {
 /// # Errors
 /// Out of processes or descriptors, or /dev/null is missing; returned in the original process.
 pub fn daemonize() -> io::Result<Starting> {
-    let silence = DevNull::prepare()?;
+    let dev_null = DevNull::prepare()?;
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     let foreground = std::process::id();
     // SAFETY: there is only one thread (required above; a violation is a logic error at worst: the
@@ -85,7 +85,7 @@ pub fn daemonize() -> io::Result<Starting> {
             let _ = File::from(reader).read(&mut report);
             let [status, daemon @ ..] = report;
             if status == 0 {
-                pass_on_reloads(Pid::from_raw(i32::from_ne_bytes(daemon)));
+                forward_reload_signals(Pid::from_raw(i32::from_ne_bytes(daemon)));
             }
             std::process::exit(i32::from(status));
         }
@@ -104,7 +104,7 @@ pub fn daemonize() -> io::Result<Starting> {
                 ForkResult::Child => {
                     // Scripts stop a daemon by `kill -- -PID`.
                     setpgid(Pid::this(), Pid::this())?;
-                    Ok(Starting { pipe: ManuallyDrop::new(writer.into()), silence })
+                    Ok(Starting { pipe: ManuallyDrop::new(writer.into()), dev_null })
                 }
             }
         }
@@ -113,7 +113,7 @@ pub fn daemonize() -> io::Result<Starting> {
 
 /// Forwards the reload signals that this process has [deferred](crate::signals::put_off) to the daemon. A fork does not
 /// inherit pending signals, and the files may have changed after they were read.
-fn pass_on_reloads(daemon: Pid) {
+fn forward_reload_signals(daemon: Pid) {
     let Ok(mut waiting) = Signals::block(&[Signal::Reload, Signal::DumpStats]) else { return };
     while let Ok(Some(received)) = waiting.read() {
         if let Ok(signal) = NixSignal::try_from(received.signal.number()) {

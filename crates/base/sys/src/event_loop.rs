@@ -17,9 +17,9 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use crate::clock::Clock;
 
 /// Initial capacity of the event buffer, which grows when more descriptors are ready at once.
-const FIRST_EVENTS: usize = 64;
+const INITIAL_EVENTS: usize = 64;
 /// How late the timer may be set, in nanoseconds.
-const MOST_LATE: u64 = 100_000;
+const MAX_TIMER_DELAY: u64 = 100_000;
 const TOKEN_TIMER: u64 = u64::MAX;
 const TOKEN_WAKER: u64 = u64::MAX - 1;
 
@@ -96,7 +96,7 @@ impl EventLoop {
         let waker = Waker(Arc::new(EventFd::from_flags(flags)?));
         epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, TOKEN_TIMER))?;
         epoll.add(&*waker.0, EpollEvent::new(EpollFlags::EPOLLIN, TOKEN_WAKER))?;
-        let events = vec![EpollEvent::empty(); FIRST_EVENTS];
+        let events = vec![EpollEvent::empty(); INITIAL_EVENTS];
         Ok(Self { epoll, timer, waker, clock, armed: None, events })
     }
 
@@ -199,7 +199,7 @@ impl EventLoop {
             // A time of zero would disarm the timer.
             let left = Duration::from_nanos(deadline.saturating_sub(now).max(1));
             self.timer.set(Expiration::OneShot(left.into()), TimerSetTimeFlags::empty())?;
-            if self.clock.now().saturating_sub(now) <= MOST_LATE {
+            if self.clock.now().saturating_sub(now) <= MAX_TIMER_DELAY {
                 break;
             }
         }
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_ends_no_later_wait() {
+    fn expired_timer_does_not_end_a_later_wait() {
         let (mut timing, mut ready) = event_loop();
         for _ in 0..3 {
             let deadline = timing.now() + 2 * MILLISECOND;
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_the_loop_itself_are_refused() {
+    fn reserved_tokens_are_rejected() {
         let (timing, _) = event_loop();
         let (here, _there) = UnixDatagram::pair().unwrap();
         assert!(timing.register(&here, Token(u64::MAX), Interest::Readable).is_err());

@@ -22,9 +22,9 @@ use crate::acl;
 /// Maximum number of names to try.
 const ATTEMPTS: usize = 100;
 /// Maximum number of links in a path, as in the kernel.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 /// Flags that open any directory entry, even a symbolic link, and need no permission on it.
-const HOLD: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+const PATH_ONLY: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 /// A marker that every PEM-encoded private key contains.
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
@@ -64,11 +64,11 @@ pub fn replace_durably(path: &Path, contents: &[u8], mode: u32) -> io::Result<()
 /// The system's error; `path` is unchanged then.
 pub fn rewrite(path: &Path, contents: &[u8]) -> io::Result<()> {
     let old = File::open(path)?;
-    let was = old.metadata()?;
+    let old_metadata = old.metadata()?;
     replace_with(path, |new| {
-        fchown(&*new, Some(was.uid()), Some(was.gid()))?;
+        fchown(&*new, Some(old_metadata.uid()), Some(old_metadata.gid()))?;
         acl::copy(&old, new)?;
-        new.set_permissions(was.permissions())?;
+        new.set_permissions(old_metadata.permissions())?;
         new.write_all(contents)?;
         new.sync_all()
     })
@@ -94,33 +94,36 @@ fn replace_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> 
 /// # Errors
 /// The system's error; `PermissionDenied` if another user's link points into a directory that this user does not own.
 pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let (folder, name) = locate(path)?;
-    let mut beside = OsString::from(".");
-    beside.extend([&*name, ".new".as_ref()]);
+    let (directory, name) = locate(path)?;
+    let mut temporary = OsString::from(".");
+    temporary.extend([&*name, ".new".as_ref()]);
     let open = |name: &OsStr, flags: OFlag| {
         let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
-        openat(&folder, name, flags, Mode::S_IRUSR | Mode::S_IWUSR).map(File::from)
+        openat(&directory, name, flags, Mode::S_IRUSR | Mode::S_IWUSR).map(File::from)
     };
     let write = || {
         let mut new =
-            open(&beside, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_DSYNC)?;
+            open(&temporary, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_DSYNC)?;
         if let Ok(old) = open(&name, OFlag::O_RDONLY | OFlag::O_NONBLOCK) {
-            let was = old.metadata()?;
-            let ids = [Some(was.uid()), Some(was.gid())];
+            let old_metadata = old.metadata()?;
+            let ids = [Some(old_metadata.uid()), Some(old_metadata.gid())];
             if fchown(&new, ids[0], ids[1]).is_err() {
                 let [uid, gid] = ids.map(|id| id.filter(|id| *id != 0));
                 fchown(&new, uid, gid)?;
             }
             let had_key = io::read_to_string(&old).is_ok_and(|it| it.contains(PRIVATE_KEY));
-            if had_key && new.metadata()?.gid() == was.gid() && acl::copy(&old, &new).is_ok() {
-                new.set_permissions(Permissions::from_mode(was.mode() & 0o777))?;
+            if had_key
+                && new.metadata()?.gid() == old_metadata.gid()
+                && acl::copy(&old, &new).is_ok()
+            {
+                new.set_permissions(Permissions::from_mode(old_metadata.mode() & 0o777))?;
             }
         }
         new.write_all(contents)?;
-        Ok(renameat(&folder, &*beside, &folder, &*name)?)
+        Ok(renameat(&directory, &*temporary, &directory, &*name)?)
     };
     let remove = || {
-        let _ = unlinkat(&folder, &*beside, UnlinkatFlags::NoRemoveDir);
+        let _ = unlinkat(&directory, &*temporary, UnlinkatFlags::NoRemoveDir);
     };
     // A crashed attempt may have left the temporary file.
     remove();
@@ -133,9 +136,9 @@ pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
 /// # Errors
 /// Those of [`replace_key`].
 pub fn install(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    let (folder, name) = locate(path)?;
-    let held = PathBuf::from(format!("/proc/self/fd/{}/.", folder.as_raw_fd()));
-    let target = held.join(name);
+    let (directory, name) = locate(path)?;
+    let proc_path = PathBuf::from(format!("/proc/self/fd/{}/.", directory.as_raw_fd()));
+    let target = proc_path.join(name);
     let marker = PRIVATE_KEY.as_bytes();
     if contents.windows(marker.len()).any(|it| it == marker) {
         replace_key(path, contents)?;
@@ -148,7 +151,7 @@ pub fn install(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
             new.sync_all()
         })?;
     }
-    File::open(held)?.sync_all()
+    File::open(proc_path)?.sync_all()
 }
 
 /// Checks that [`install`] can write files of these sizes, by creating them under other names and removing them. A
@@ -162,9 +165,9 @@ pub fn check_room<'a>(
     let mut created = Vec::new();
     let mut create = |path: &Path, size: usize| {
         let first_new = path.ancestors().find(|it| it.parent().is_some_and(Path::exists));
-        let (folder, name) = locate(first_new.unwrap_or(path))?;
-        let folder = std::fs::read_link(format!("/proc/self/fd/{}", folder.as_raw_fd()))?;
-        let (temporary, mut file) = create_beside(&folder.join(name))?;
+        let (directory, name) = locate(first_new.unwrap_or(path))?;
+        let directory = std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd()))?;
+        let (temporary, mut file) = create_beside(&directory.join(name))?;
         created.push(temporary);
         io::copy(&mut io::Read::take(io::repeat(0), size as u64), &mut file).map(drop)
     };
@@ -180,30 +183,33 @@ pub fn check_room<'a>(
 /// be swapped after it was checked.
 fn locate(path: &Path) -> io::Result<(File, OsString)> {
     let steps = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
-    let mut folder =
-        File::from(nix::fcntl::open(if path.has_root() { "/" } else { "." }, HOLD, Mode::empty())?);
-    let (mut ahead, mut makers) = (steps(path), Vec::new());
-    while let Some(name) = ahead.pop() {
-        let hold = |flags| openat(&folder, &*name, flags, Mode::empty()).map(File::from);
+    let mut directory = File::from(nix::fcntl::open(
+        if path.has_root() { "/" } else { "." },
+        PATH_ONLY,
+        Mode::empty(),
+    )?);
+    let (mut remaining, mut link_owners) = (steps(path), Vec::new());
+    while let Some(name) = remaining.pop() {
+        let open_entry = |flags| openat(&directory, &*name, flags, Mode::empty()).map(File::from);
         // An automounter mounts a directory only if it is opened with `O_DIRECTORY`.
-        let found = hold(HOLD | OFlag::O_DIRECTORY).or_else(|_| hold(HOLD));
+        let found = open_entry(PATH_ONLY | OFlag::O_DIRECTORY).or_else(|_| open_entry(PATH_ONLY));
         let link = found.as_ref().ok().and_then(|it| Some((readlinkat(it, "").ok()?, it)));
         match link {
-            Some(_) if makers.len() == MOST_LINKS => return Err(Errno::ELOOP.into()),
+            Some(_) if link_owners.len() == MAX_LINKS => return Err(Errno::ELOOP.into()),
             Some((target, link)) => {
-                makers.push(link.metadata()?.uid());
-                ahead.extend(steps(Path::new(&target)));
+                link_owners.push(link.metadata()?.uid());
+                remaining.extend(steps(Path::new(&target)));
             }
-            None if !ahead.is_empty() => folder = found?,
+            None if !remaining.is_empty() => directory = found?,
             None => {
-                let entitled = [0, geteuid().as_raw(), folder.metadata()?.uid()];
-                let Some(user) = makers.iter().find(|it| !entitled.contains(it)) else {
-                    return Ok((folder, name));
+                let trusted = [0, geteuid().as_raw(), directory.metadata()?.uid()];
+                let Some(user) = link_owners.iter().find(|it| !trusted.contains(it)) else {
+                    return Ok((directory, name));
                 };
-                let why = format!(
+                let message = format!(
                     "a symbolic link owned by user {user} points to another user's directory"
                 );
-                return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
             }
         }
     }
@@ -221,7 +227,7 @@ pub fn set_socket_access(
     uid: Option<u32>,
     gid: Option<u32>,
 ) -> io::Result<()> {
-    let file = File::from(nix::fcntl::open(path, HOLD, Mode::empty())?);
+    let file = File::from(nix::fcntl::open(path, PATH_ONLY, Mode::empty())?);
     if !file.metadata()?.file_type().is_socket() {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -234,9 +240,9 @@ pub fn set_socket_access(
     };
     if let Some(mode) = mode {
         // `fchmod` rejects an `O_PATH` descriptor. Without /proc, fall back to the path.
-        let held = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let place = if held.exists() { &held } else { path };
-        std::fs::set_permissions(place, Permissions::from_mode(mode))?;
+        let proc_path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let target = if proc_path.exists() { &proc_path } else { path };
+        std::fs::set_permissions(target, Permissions::from_mode(mode))?;
     }
     Ok(owned?)
 }
@@ -385,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_directory_gets_the_mode_and_all_of_it() {
+    fn only_a_new_directory_gets_the_exact_mode() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("new");
         for mode in [0o777, 0o700] {
@@ -395,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_public_directory_is_made_with_those_above_it() {
+    fn public_directory_is_created_with_its_parents() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a/b");
         make_public_directory(&path).unwrap();
@@ -403,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_in_latin_1_hides_no_other() {
+    fn latin_1_line_does_not_hide_other_lines() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("hosts");
         assert_eq!(text_or_empty(&path), "");
@@ -427,7 +433,7 @@ mod tests {
 
     /// The ACL is that of `setfacl -m u:ID:r` on a private file. Copying only the mode would let the group read it.
     #[test]
-    fn an_access_control_list_stays() {
+    fn access_control_list_is_preserved() {
         let directory = tempfile::tempdir().unwrap();
         let (path, key) = (directory.path().join("key"), b"-----BEGIN PRIVATE KEY-----");
         let (user, none) = (geteuid().as_raw(), u32::MAX);
@@ -448,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_the_place_of_a_socket_passes_no_mode_on() {
+    fn socket_mode_is_not_set_through_a_link() {
         let directory = tempfile::tempdir().unwrap();
         let (socket, link) = (directory.path().join("socket"), directory.path().join("link"));
         std::os::unix::net::UnixListener::bind(&socket).unwrap();
@@ -459,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_leaves_the_old_content_and_no_litter() {
+    fn failure_leaves_the_old_content_and_no_temporary_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("data");
         // A directory cannot be replaced by a file.
@@ -471,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn appending_follows_no_link_and_wants_a_file() {
+    fn append_rejects_links_and_fifos() {
         let directory = tempfile::tempdir().unwrap();
         let (target, link) = (directory.path().join("target"), directory.path().join("link"));
         append(&target, 0o600).unwrap().write_all(b"one").unwrap();
@@ -482,7 +488,7 @@ mod tests {
         let fifo = directory.path().join("fifo");
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         assert!(append(&fifo, 0o600).is_err());
-        assert!(read(&fifo).is_err(), "and does not wait for a writer");
+        assert!(read(&fifo).is_err(), "reading must not wait for a writer");
         assert_eq!(read(&link).unwrap(), b"onetwo");
     }
 }

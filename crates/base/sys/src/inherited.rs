@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_inherited_can_be_taken_and_only_once() {
+    fn only_inherited_descriptors_can_be_taken_once() {
         let own = std::fs::File::open("/dev/null").unwrap();
         assert_eq!(take(own.as_raw_fd()).unwrap_err().kind(), io::ErrorKind::NotFound);
         assert_eq!(take(999_999).unwrap_err().kind(), io::ErrorKind::NotFound);

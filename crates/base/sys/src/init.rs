@@ -11,14 +11,14 @@ use nix::unistd::{Uid, geteuid, seteuid};
 use crate::ffi::{check, zeroed};
 
 /// This process is the child of our own PID 1.
-static HAS_FIRST: AtomicBool = AtomicBool::new(false);
+static HAS_INIT_PARENT: AtomicBool = AtomicBool::new(false);
 
 /// Whether a pid belongs to this process, to one that daemonised it, or to our own PID 1. A container assigns nearly
 /// the same pids at each start, so a stale pid file may name one of them.
 pub fn is_own(pid: u32) -> bool {
     pid == std::process::id()
         || crate::daemon::is_launcher(pid)
-        || pid == 1 && HAS_FIRST.load(Ordering::Relaxed)
+        || pid == 1 && HAS_INIT_PARENT.load(Ordering::Relaxed)
 }
 
 /// If this is PID 1 of a container, forks and returns only in the child. PID 1 then forwards signals to the child,
@@ -42,7 +42,7 @@ pub fn stay_behind_if_first() -> io::Result<()> {
     // SAFETY: there is only one thread, so the child's state is consistent.
     let child = unsafe { check(libc::fork())? };
     if child == 0 {
-        HAS_FIRST.store(true, Ordering::Relaxed);
+        HAS_INIT_PARENT.store(true, Ordering::Relaxed);
         // SAFETY: a pointer to a live local.
         unsafe {
             check(libc::sigprocmask(libc::SIG_SETMASK, &raw const before, std::ptr::null_mut()))?
@@ -58,14 +58,14 @@ pub fn stay_behind_if_first() -> io::Result<()> {
                 std::process::exit(status.code().unwrap_or(killed));
             }
         } else if signal > 0 {
-            pass_on(signal, child);
+            forward_signal(signal, child);
         }
     }
 }
 
 /// Without CAP_KILL, root can signal only its own processes. If the child has changed its user, this switches to that
 /// user for the call.
-fn pass_on(signal: libc::c_int, child: libc::pid_t) {
+fn forward_signal(signal: libc::c_int, child: libc::pid_t) {
     // SAFETY: no pointers. The child is not reaped yet, so its pid cannot have been reused.
     let send = || check(unsafe { libc::kill(child, signal) });
     let own = geteuid();

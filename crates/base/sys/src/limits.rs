@@ -28,7 +28,7 @@ pub(crate) struct Remembered {
     nice: c_int,
     affinity: libc::cpu_set_t,
     /// The OOM killer avoids this process (`OOMScoreAdjust=`).
-    pub(crate) is_spared: bool,
+    pub(crate) is_oom_protected: bool,
 }
 
 /// Records the process's current limits, niceness and processors; only the first call counts. Every
@@ -51,8 +51,8 @@ impl Remembered {
         // SAFETY: pointer and size describe a live local.
         unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut affinity) };
         let score = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
-        let is_spared = score.trim().parse::<i32>().is_ok_and(|score| score < 0);
-        Self { limits, nice, affinity, is_spared }
+        let is_oom_protected = score.trim().parse::<i32>().is_ok_and(|score| score < 0);
+        Self { limits, nice, affinity, is_oom_protected }
     }
 
     pub(crate) fn nice(&self) -> i8 {

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn sample_with_another_destination_than_the_stand_in_has_no_frame() {
+    fn sample_with_wrong_destination_has_no_frame() {
         let has_frame = |destination: &str| {
             let [source, destination] =
                 ["203.0.113.9:1", destination].map(|it| it.parse().unwrap());

@@ -75,13 +75,13 @@ struct Mii {
 
 fn mii(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
     let mut request = ffi::interface_request(name)?;
-    ask(socket, SIOCGMIIPHY, &mut request)?;
+    ioctl(socket, SIOCGMIIPHY, &mut request)?;
     let data = (&raw mut request.ifr_ifru).cast::<Mii>();
     // The register latches a link loss until it is read, so the second value is the current one.
     for _ in 0..2 {
         // SAFETY: the union is larger than `Mii`, aligned for pointers, and any integers are valid in both.
         unsafe { (*data).register = STATUS };
-        ask(socket, SIOCGMIIREG, &mut request)?;
+        ioctl(socket, SIOCGMIIREG, &mut request)?;
     }
     // SAFETY: as above.
     Ok(unsafe { (*data).output } & LINK != 0)
@@ -92,19 +92,19 @@ fn ethtool(socket: BorrowedFd<'_>, name: &str, command: u32) -> io::Result<u32> 
     let mut value = [command, 0];
     let mut request = ffi::interface_request(name)?;
     request.ifr_ifru.ifru_data = (&raw mut value).cast();
-    ask(socket, SIOCETHTOOL, &mut request)?;
+    ioctl(socket, SIOCETHTOOL, &mut request)?;
     Ok(value[1])
 }
 
 fn flags(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
     let mut request = ffi::interface_request(name)?;
-    ask(socket, libc::SIOCGIFFLAGS as libc::Ioctl, &mut request)?;
+    ioctl(socket, libc::SIOCGIFFLAGS as libc::Ioctl, &mut request)?;
     // SAFETY: the kernel has written the flags.
     let flags = i32::from(unsafe { request.ifr_ifru.ifru_flags });
     Ok(flags & libc::IFF_RUNNING != 0)
 }
 
-fn ask(socket: BorrowedFd<'_>, number: libc::Ioctl, request: &mut libc::ifreq) -> io::Result<()> {
+fn ioctl(socket: BorrowedFd<'_>, number: libc::Ioctl, request: &mut libc::ifreq) -> io::Result<()> {
     // SAFETY: all these requests take a `struct ifreq`; it, and what it points to, outlive the call.
     ffi::check(unsafe { libc::ioctl(socket.as_raw_fd(), number, &raw mut *request) })?;
     Ok(())

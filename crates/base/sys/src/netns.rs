@@ -41,9 +41,9 @@ pub fn keep(name: &str) -> io::Result<()> {
 /// a name it runs in the current one.
 ///
 /// # Errors
-/// As [`enter`], or an error of `what`.
-pub fn within<T>(name: Option<&str>, what: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let Some(name) = name else { return what() };
+/// As [`enter`], or an error of `work`.
+pub fn within<T>(name: Option<&str>, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let Some(name) = name else { return work() };
     let found = |name: &str, path: PathBuf| match kept(name) {
         Some(file) => Ok(file),
         None => File::open(path).map(Arc::new),
@@ -51,9 +51,9 @@ pub fn within<T>(name: Option<&str>, what: impl FnOnce() -> io::Result<T>) -> io
     let there = found(name, path(name)?)?;
     let here = found(HOME, "/proc/thread-self/ns/net".into())?;
     setns(&*there, CloneFlags::CLONE_NEWNET)?;
-    let back = Returning(here);
-    let done = what();
-    drop(back);
+    let guard = RestoreGuard(here);
+    let done = work();
+    drop(guard);
     done
 }
 
@@ -75,9 +75,9 @@ fn kept(name: &str) -> Option<Arc<File>> {
 pub const HOME: &str = "/proc/self/ns/net";
 
 /// Returns the thread to its namespace when dropped.
-struct Returning(Arc<File>);
+struct RestoreGuard(Arc<File>);
 
-impl Drop for Returning {
+impl Drop for RestoreGuard {
     fn drop(&mut self) {
         if let Err(error) = setns(&*self.0, CloneFlags::CLONE_NEWNET) {
             // Otherwise everything else that this thread does would use the wrong network.
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_names_and_paths_are_absolute() {
+    fn only_plain_names_and_absolute_paths_are_accepted() {
         assert_eq!(path("blue").unwrap(), Path::new("/run/netns/blue"));
         assert_eq!(path("/proc/1/ns/net").unwrap(), Path::new("/proc/1/ns/net"));
         for wrong in ["", ".", "..", "../blue", "a/b"] {
@@ -111,13 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_cannot_be_entered() {
+    fn missing_namespace_cannot_be_entered() {
         assert_eq!(enter("no such namespace").unwrap_err().kind(), io::ErrorKind::NotFound);
         assert!(enter("/dev/null").is_err());
     }
 
     #[test]
-    fn a_thread_comes_back_from_another_namespace() {
+    fn thread_returns_to_its_original_namespace() {
         let here = || std::fs::read_link("/proc/thread-self/ns/net").unwrap();
         let before = here();
         let there = within(Some("/proc/self/ns/net"), || Ok(here()));

@@ -34,14 +34,17 @@ pub fn end_the_process() {
 
 /// Like [`end_the_process`], but a panic is only logged if `is_isolated` returns true, because the failed part can end
 /// on its own: for example the connection of one client, which must not affect others.
-pub fn end_the_process_unless(is_alone: fn() -> bool) {
+pub fn end_the_process_unless(is_isolated: fn() -> bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
-        let part =
-            if IS_CONTAINED.get() { Some("attempt") } else { is_alone().then_some("connection") };
+        let location = panic.location().map(ToString::to_string).unwrap_or_default();
+        let part = if IS_CONTAINED.get() {
+            Some("attempt")
+        } else {
+            is_isolated().then_some("connection")
+        };
         log::error!(
-            "a bug terminated this {}: thread {} panicked at {place}: {}",
+            "a bug terminated this {}: thread {} panicked at {location}: {}",
             part.unwrap_or("process"),
             thread.name().unwrap_or("?"),
             panic.payload_as_str().unwrap_or("no message"),

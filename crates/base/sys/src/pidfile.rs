@@ -48,11 +48,11 @@ fn holder(pid: Option<u32>) -> String {
 impl PidFileError {
     /// Whether the disk is full or read-only, which should not prevent a start.
     pub fn is_of_disk(&self) -> bool {
-        matches!(self, Self::Io(error) if is_of_disk(error))
+        matches!(self, Self::Io(error) if is_disk_error(error))
     }
 }
 
-fn is_of_disk(error: &io::Error) -> bool {
+fn is_disk_error(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
 }
@@ -90,7 +90,7 @@ impl PidFile {
             file.set_permissions(Permissions::from_mode(MODE))?;
             let mut locked = Self { path, file, missing: None };
             match locked.set(pid) {
-                Err(error) if is_of_disk(&error) => {
+                Err(error) if is_disk_error(&error) => {
                     log::warn!("{} has no pid: {error}", locked.path.display());
                 }
                 written => written?,
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time() {
+    fn second_creation_fails_while_the_file_is_locked() {
         let (_directory, path) = directory();
         let mut file = PidFile::create(&path, 1234567).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "1234567\n");
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pid_that_a_full_disk_did_not_take_is_written_later() {
+    fn pid_is_written_later_if_the_disk_was_full() {
         let (_directory, path) = directory();
         let mut file = PidFile::create(&path, 5).unwrap();
         // A read-only descriptor simulates the full disk.
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_left_is_taken_over() {
+    fn stale_file_is_taken_over() {
         let (_directory, path) = directory();
         for left in ["", "99999999\n", "nonsense and much more than a number has\n"] {
             std::fs::write(&path, left).unwrap();
@@ -337,14 +337,14 @@ mod tests {
     #[test]
     fn a_file_of_another_user_is_replaced_unless_it_is_held() {
         let (_directory, path) = directory();
-        let give_away = || std::os::unix::fs::chown(&path, Some(4711), None);
+        let change_owner = || std::os::unix::fs::chown(&path, Some(4711), None);
         std::fs::write(&path, "99999999\n").unwrap();
-        if testkit::privileged("root", give_away()).is_none() {
+        if testkit::privileged("root", change_owner()).is_none() {
             return;
         }
         let _file = PidFile::create(&path, 5).unwrap();
         assert_eq!(path.metadata().unwrap().uid(), geteuid().as_raw());
-        give_away().unwrap();
+        change_owner().unwrap();
         assert!(matches!(PidFile::create(&path, 6), Err(PidFileError::Running(Some(5)))));
     }
 
@@ -352,14 +352,14 @@ mod tests {
     fn a_live_keepalived_without_lock_counts() {
         let (_directory, path) = directory();
         // A thread has its own name, and /proc accepts its id like a pid.
-        let (answer, ask) = std::sync::mpsc::channel();
+        let (tid_sender, tid_receiver) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || {
             crate::process::set_name("Keepalived_vrrp");
-            answer.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
+            tid_sender.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
             let _ = ended.recv();
         });
-        let pid = ask.recv().unwrap();
+        let pid = tid_receiver.recv().unwrap();
         std::fs::write(&path, format!("{pid}\n")).unwrap();
         assert_eq!(running(&path), Some(pid));
         let error = PidFile::create(&path, 5).unwrap_err();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exporter_for_keepalived_is_none() {
+    fn keepalived_exporter_does_not_count() {
         let thread = std::thread::spawn(|| {
             crate::process::set_name("keepalived-expo");
             is_keepalived(nix::unistd::gettid().as_raw().unsigned_abs())
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_is_called_keepalived_is_none() {
+    fn script_named_keepalived_does_not_count() {
         use std::process::{Command, Stdio};
         let mut script = Command::new("/bin/sh")
             .args(["-c", "printf keepalived > /proc/$$/comm; echo; read line"])
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn real_time_a_keepalived_that_nobody_has_waited_for_does_not_count() {
+    fn real_time_zombie_keepalived_does_not_count() {
         let (_directory, path) = directory();
         let child = crate::process::Command::new("/bin/sh")
             .name("keepalived")
@@ -406,7 +406,7 @@ mod tests {
         };
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while !ended() {
-            assert!(std::time::Instant::now() < limit, "it does not end");
+            assert!(std::time::Instant::now() < limit, "the child does not exit");
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         std::fs::write(&path, format!("{}\n", child.id())).unwrap();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_elses_file_is_not_removed() {
+    fn file_of_another_process_is_not_removed() {
         let (_directory, path) = directory();
         let file = PidFile::create(&path, 5).unwrap();
         std::fs::remove_file(&path).unwrap();

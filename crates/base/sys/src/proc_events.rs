@@ -19,9 +19,9 @@ const IGNORE: u32 = 2;
 const NETLINK_HEADER: usize = 16;
 const CONNECTOR_HEADER: usize = 20;
 /// The kernel acknowledges a request immediately or never.
-const ANSWER_WITHIN_MS: u16 = 500;
+const ACK_TIMEOUT_MS: u16 = 500;
 
-const EVENT_ANSWER: u32 = 0;
+const EVENT_ACK: u32 = 0;
 const EVENT_FORK: u32 = 1;
 const EVENT_EXEC: u32 = 2;
 const EVENT_NAME: u32 = 0x200;
@@ -37,17 +37,11 @@ pub enum ProcessEvent {
         child: u32,
     },
     /// It executed another program.
-    Executed {
-        pid: u32,
-    },
+    Executed { pid: u32 },
     /// It changed its name.
-    Renamed {
-        pid: u32,
-    },
+    Renamed { pid: u32 },
     /// It ended.
-    Ended {
-        pid: u32,
-    },
+    Ended { pid: u32 },
     /// Events were lost because they were not read in time: scan all processes.
     Lost,
 }
@@ -68,17 +62,17 @@ impl ProcEvents {
     /// CAP_NET_ADMIN is missing.
     pub fn open(buffer: Option<(usize, bool)>) -> io::Result<Self> {
         let fd = ffi::socket(libc::AF_NETLINK, libc::SOCK_DGRAM, libc::NETLINK_CONNECTOR)
-            .map_err(explain)?;
+            .map_err(map_unsupported)?;
         if let Some((bytes, force)) = buffer {
             let first = if force { libc::SO_RCVBUFFORCE } else { libc::SO_RCVBUF };
             ffi::set_buffer(fd.as_fd(), first, libc::SO_RCVBUF, bytes)?;
         }
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, 1 << (PROC - 1)))
-            .map_err(|error| explain(error.into()))?;
+            .map_err(|error| map_unsupported(error.into()))?;
         let mut events = Self { fd, buffer: vec![0; 4096] };
         let sequence = std::process::id();
-        events.request(LISTEN, sequence).map_err(explain)?;
-        events.await_answer(sequence)?;
+        events.request(LISTEN, sequence).map_err(map_unsupported)?;
+        events.await_ack(sequence)?;
         Ok(events)
     }
 
@@ -90,7 +84,7 @@ impl ProcEvents {
         loop {
             match self.receive() {
                 Ok(Some(Parsed::Event(event))) => return Ok(Some(event)),
-                Ok(Some(Parsed::Answer { .. } | Parsed::Other)) => {}
+                Ok(Some(Parsed::Ack { .. } | Parsed::Other)) => {}
                 Ok(None) => return Ok(None),
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
                     return Ok(Some(ProcessEvent::Lost));
@@ -121,11 +115,11 @@ impl ProcEvents {
 
     /// Waits for the acknowledgement of our request. Earlier events are dropped, because the caller scans all processes
     /// afterwards.
-    fn await_answer(&mut self, sequence: u32) -> io::Result<()> {
+    fn await_ack(&mut self, sequence: u32) -> io::Result<()> {
         let start = crate::clock::Clock::Monotonic.now();
         loop {
             match self.receive() {
-                Ok(Some(Parsed::Answer { acknowledged, errno }))
+                Ok(Some(Parsed::Ack { acknowledged, errno }))
                     if acknowledged == sequence.wrapping_add(1) =>
                 {
                     return match errno {
@@ -138,7 +132,7 @@ impl ProcEvents {
                 Ok(None) | Err(_) => {}
             }
             let waited = (crate::clock::Clock::Monotonic.now() - start) / 1_000_000;
-            let rest = u64::from(ANSWER_WITHIN_MS).saturating_sub(waited);
+            let rest = u64::from(ACK_TIMEOUT_MS).saturating_sub(waited);
             let mut fds = [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)];
             if rest == 0 || matches!(poll(&mut fds, rest as u16), Ok(0)) {
                 // In other process or user namespaces the kernel ignores the request.
@@ -179,7 +173,7 @@ impl AsFd for ProcEvents {
 enum Parsed {
     Event(ProcessEvent),
     /// The acknowledgement of a request, possibly another process's.
-    Answer {
+    Ack {
         acknowledged: u32,
         errno: u32,
     },
@@ -200,7 +194,7 @@ fn parse(message: &[u8]) -> Option<Parsed> {
     let (thread, process) = (number(data)?, number(data + 4).unwrap_or_default());
     let of_process = |event| if thread == process { Parsed::Event(event) } else { Parsed::Other };
     Some(match number(event)? {
-        EVENT_ANSWER => Parsed::Answer { acknowledged, errno: thread },
+        EVENT_ACK => Parsed::Ack { acknowledged, errno: thread },
         EVENT_FORK => {
             let (child_thread, child) = (number(data + 8)?, number(data + 12)?);
             if child_thread == child {
@@ -217,7 +211,7 @@ fn parse(message: &[u8]) -> Option<Parsed> {
 }
 
 /// "Protocol not supported" and similar errors mean that these events are not available.
-fn explain(error: io::Error) -> io::Error {
+fn map_unsupported(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(libc::EPROTONOSUPPORT | libc::EAFNOSUPPORT | libc::ECONNREFUSED | libc::ENOENT) => {
             io::Error::from(io::ErrorKind::Unsupported)
@@ -230,16 +224,16 @@ fn explain(error: io::Error) -> io::Error {
 mod tests {
     use super::*;
 
-    fn message(what: u32, data: &[u32]) -> Vec<u8> {
+    fn message(kind: u32, data: &[u32]) -> Vec<u8> {
         let mut message = vec![0; NETLINK_HEADER];
-        for number in [PROC, PROC, 0, 8, 0, what, 0, 0, 0].iter().chain(data) {
+        for number in [PROC, PROC, 0, 8, 0, kind, 0, 0, 0].iter().chain(data) {
             message.extend(number.to_ne_bytes());
         }
         message
     }
 
     #[test]
-    fn processes_are_told_from_threads() {
+    fn thread_events_are_ignored() {
         let event = |event| Some(Parsed::Event(event));
         let cases = [
             (EVENT_FORK, [5, 4, 7, 7], event(ProcessEvent::Forked { parent: 4, child: 7 })),
@@ -249,16 +243,16 @@ mod tests {
             (EVENT_NAME, [5, 4, 0, 0], Some(Parsed::Other)),
             (EVENT_EXIT, [4, 4, 0, 0], event(ProcessEvent::Ended { pid: 4 })),
             (EVENT_EXIT, [5, 4, 0, 0], Some(Parsed::Other)),
-            (EVENT_ANSWER, [1, 0, 0, 0], Some(Parsed::Answer { acknowledged: 8, errno: 1 })),
+            (EVENT_ACK, [1, 0, 0, 0], Some(Parsed::Ack { acknowledged: 8, errno: 1 })),
             (4, [4, 4, 0, 0], Some(Parsed::Other)),
         ];
-        for (what, data, expected) in cases {
-            assert_eq!(parse(&message(what, &data)), expected, "{what} {data:?}");
+        for (kind, data, expected) in cases {
+            assert_eq!(parse(&message(kind, &data)), expected, "{kind} {data:?}");
         }
     }
 
     #[test]
-    fn broken_messages_are_nothing() {
+    fn malformed_messages_are_rejected() {
         let whole = message(EVENT_FORK, &[5, 4, 7, 7]);
         for length in 0..whole.len() {
             assert_eq!(parse(&whole[..length]), None, "{length}");

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_receiver_leaves_a_message_alone_that_is_being_sent() {
+    fn receiver_skips_a_message_that_is_still_being_sent() {
         let (sender, receiver) = channel();
         sender.send(1).unwrap();
         let interrupted = sender.queue.lock().unwrap();

@@ -126,17 +126,17 @@ pub struct Writable {
 /// whether it has [failed](Writable::failed). Does not wait, and is much cheaper than adding them
 /// to a [`WritableSet`].
 pub fn writable_now<'a>(descriptors: impl Iterator<Item = BorrowedFd<'a>>) -> Vec<Option<bool>> {
-    let mut asked: Vec<PollFd<'_>> =
+    let mut polled: Vec<PollFd<'_>> =
         descriptors.map(|descriptor| PollFd::new(descriptor, PollFlags::POLLOUT)).collect();
     // It can only fail for lack of memory: nothing is known then.
-    let _ = poll(&mut asked, PollTimeout::ZERO);
+    let _ = poll(&mut polled, PollTimeout::ZERO);
     let failed = PollFlags::POLLERR | PollFlags::POLLHUP | PollFlags::POLLNVAL;
-    let told = |one: &PollFd<'_>| one.revents().filter(|flags| !flags.is_empty());
-    asked.iter().map(|one| told(one).map(|flags| flags.intersects(failed))).collect()
+    let events_of = |one: &PollFd<'_>| one.revents().filter(|flags| !flags.is_empty());
+    polled.iter().map(|one| events_of(one).map(|flags| flags.intersects(failed))).collect()
 }
 
 /// Maximum number of events per call.
-const AT_ONCE: usize = 64;
+const MAX_EVENTS: usize = 64;
 
 impl WritableSet {
     /// Creates an empty set. Must be called in a tokio runtime with I/O.
@@ -171,7 +171,7 @@ impl WritableSet {
 
     /// Reports all writable descriptors. Does not wait.
     pub fn take(&self, mut each: impl FnMut(Writable)) {
-        let mut events = [EpollEvent::empty(); AT_ONCE];
+        let mut events = [EpollEvent::empty(); MAX_EVENTS];
         loop {
             // Cannot fail with an open set and a valid buffer.
             let count = self.set.wait(&mut events, EpollTimeout::ZERO).unwrap_or(0);
@@ -179,7 +179,7 @@ impl WritableSet {
                 let failed = EpollFlags::EPOLLERR | EpollFlags::EPOLLHUP;
                 each(Writable { token: event.data(), failed: event.events().intersects(failed) });
             }
-            if count < AT_ONCE {
+            if count < MAX_EVENTS {
                 return;
             }
         }
@@ -205,13 +205,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn real_time_what_is_not_read_is_told_again() {
+    fn real_time_unread_data_is_reported_again() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (mut here, mut there) = UnixStream::pair().unwrap();
             let readiness = Readiness::new(&here).unwrap();
-            let patience = Duration::from_secs(10);
-            let wait = || tokio::time::timeout(patience, readiness.readable());
+            let timeout = Duration::from_secs(10);
+            let wait = || tokio::time::timeout(timeout, readiness.readable());
             there.write_all(b"ab").unwrap();
             wait().await.unwrap().unwrap();
             here.read_exact(&mut [0]).unwrap();
@@ -235,41 +235,41 @@ mod tests {
     }
 
     #[test]
-    fn real_time_each_of_a_crowd_is_told_once() {
+    fn real_time_each_of_many_descriptors_is_reported_once() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let sockets = WritableSet::new().unwrap();
-            let patience = Duration::from_secs(10);
+            let timeout = Duration::from_secs(10);
             // More than one call of `epoll_wait` returns.
             let pairs: Vec<_> = (0..100).map(|_| UnixStream::pair().unwrap()).collect();
             for (token, (here, _)) in (0..).zip(&pairs) {
                 sockets.add(here, token).unwrap();
             }
-            tokio::time::timeout(patience, sockets.writable()).await.unwrap().unwrap();
+            tokio::time::timeout(timeout, sockets.writable()).await.unwrap().unwrap();
             let all: Vec<u64> = taken(&sockets).iter().map(|one| one.token).collect();
             assert_eq!(all, (0..100).collect::<Vec<_>>());
-            assert_eq!(taken(&sockets), [], "they were told");
+            assert_eq!(taken(&sockets), [], "they were already reported");
         });
     }
 
     #[test]
-    fn what_is_writable_now() {
+    fn writable_now_reports_full_and_failed_sockets() {
         let (mut here, _there) = UnixStream::pair().unwrap();
         let (left, right) = UnixStream::pair().unwrap();
         drop(right);
-        let ask = |here: &UnixStream| writable_now([here.as_fd(), left.as_fd()].into_iter());
-        assert_eq!(ask(&here), [Some(false), Some(true)]);
+        let poll_both = |here: &UnixStream| writable_now([here.as_fd(), left.as_fd()].into_iter());
+        assert_eq!(poll_both(&here), [Some(false), Some(true)]);
         here.set_nonblocking(true).unwrap();
         while here.write(&[0; 4096]).is_ok() {}
-        assert_eq!(ask(&here), [None, Some(true)]);
+        assert_eq!(poll_both(&here), [None, Some(true)]);
     }
 
     #[test]
-    fn real_time_who_comes_later_is_waited_for() {
+    fn real_time_descriptor_that_becomes_ready_later_is_reported() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let sockets = WritableSet::new().unwrap();
-            let patience = Duration::from_secs(10);
+            let timeout = Duration::from_secs(10);
             let full = |mut stream: &UnixStream| {
                 stream.set_nonblocking(true).unwrap();
                 while stream.write(&[0; 4096]).is_ok() {}
@@ -280,15 +280,15 @@ mod tests {
                 sockets.add(here, token).unwrap();
             }
             assert_eq!(taken(&sockets), []);
-            let nobody = tokio::time::timeout(Duration::from_millis(20), sockets.writable());
-            assert!(nobody.await.is_err());
+            let idle = tokio::time::timeout(Duration::from_millis(20), sockets.writable());
+            assert!(idle.await.is_err());
             for (token, (here, there)) in (0..).zip(pairs) {
                 if token == 1 {
                     sockets.remove(&here);
                 }
                 drop(there);
                 if token != 1 {
-                    tokio::time::timeout(patience, sockets.writable()).await.unwrap().unwrap();
+                    tokio::time::timeout(timeout, sockets.writable()).await.unwrap().unwrap();
                     assert_eq!(taken(&sockets), [Writable { token, failed: true }]);
                 }
                 assert_eq!(taken(&sockets), []);

@@ -138,32 +138,35 @@ impl Scheduling {
     /// `cpu_affinity`, ….
     pub fn apply(&self, before: &Self) -> Vec<(&'static str, io::Error)> {
         let mut refused = Vec::new();
-        let mut told = |what, result: io::Result<()>| {
-            refused.extend(result.err().map(|error| (what, error)));
+        let mut record = |keyword, result: io::Result<()>| {
+            refused.extend(result.err().map(|error| (keyword, error)));
         };
         let first = limits::remembered();
         if self.nice != before.nice {
             let nice = if self.nice == 0 { first.map_or(0, Remembered::nice) } else { self.nice };
-            told("priority", set_nice(nice));
+            record("priority", set_nice(nice));
         }
         if self.processors != before.processors {
             let result = match self.processors.is_empty() {
                 true => first.map_or(Ok(()), Remembered::restore_affinity),
                 false => set_affinity(&self.processors),
             };
-            told("cpu_affinity", result);
+            record("cpu_affinity", result);
         }
         if self.no_swap != before.no_swap {
             let unlock = || munlockall().map_err(io::Error::from);
-            told("no_swap", if self.no_swap { lock_memory() } else { unlock() });
+            record("no_swap", if self.no_swap { lock_memory() } else { unlock() });
         }
         if self.realtime != before.realtime {
             let ordinary = || schedule(libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK, 0);
-            told("rt_priority", self.realtime.map_or_else(ordinary, set_realtime));
+            record("rt_priority", self.realtime.map_or_else(ordinary, set_realtime));
         }
         if self.realtime_limit != before.realtime_limit {
             let restore = || first.map_or(Ok(()), Remembered::restore_realtime_limit);
-            told("rlimit_rttime", self.realtime_limit.map_or_else(restore, limits::limit_realtime));
+            record(
+                "rlimit_rttime",
+                self.realtime_limit.map_or_else(restore, limits::limit_realtime),
+            );
         }
         refused
     }
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_becomes_realtime_alone() {
+    fn realtime_priority_applies_only_to_the_calling_thread() {
         in_thread(|| {
             if testkit::privileged("real-time priorities", set_realtime(1)).is_some() {
                 assert_eq!(realtime(), Some(1));
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_to_its_processors() {
+    fn affinity_is_set_and_reset() {
         in_thread(|| {
             let all = affinity().unwrap();
             set_affinity(&all[..1]).unwrap();

@@ -90,7 +90,7 @@ impl fmt::Display for Outcome {
             Self::Exited(status) => write!(f, "exited with status {status}"),
             Self::Signalled(signal) => write!(f, "killed by signal {signal}"),
             Self::TimedOut => f.write_str("timed out and was terminated"),
-            Self::NotStarted(why) => write!(f, "could not be started: {why}"),
+            Self::NotStarted(reason) => write!(f, "could not be started: {reason}"),
         }
     }
 }
@@ -181,10 +181,10 @@ impl ScriptCommand {
         let examined = if self.is_guarded { guard::examine(&self.program) } else { Ok(()) };
         let examined = examined.map_err(|source| SpawnError { step: Step::Execute, source });
         let started = examined.and_then(|()| match on_parent_exit {
-            OnParentExit::Continue => start.spawn_aside(),
+            OnParentExit::Continue => start.spawn_nonblocking(),
             OnParentExit::Terminate => match Lifeline::new() {
-                Ok(lifeline) => lifeline.spawn_aside(start),
-                Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_aside(),
+                Ok(lifeline) => lifeline.spawn_nonblocking(start),
+                Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_nonblocking(),
             },
         });
         started.or_else(|error| match &self.link {
@@ -192,7 +192,7 @@ impl ScriptCommand {
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
             }
-            _ => Err(NotStarted { reason: explain(self, &error), obstacle: obstacle(&error) }),
+            _ => Err(NotStarted { reason: explain(self, &error), obstacle: failure_kind(&error) }),
         })
     }
 }
@@ -223,7 +223,7 @@ pub fn reap(mut script: Child) -> Outcome {
     }
 }
 
-fn obstacle(error: &SpawnError) -> Obstacle {
+fn failure_kind(error: &SpawnError) -> Obstacle {
     match (&error.step, error.source.raw_os_error().map(Errno::from_raw)) {
         _ if is_shortage(&error.source) => Obstacle::Shortage,
         (_, Some(Errno::ETXTBSY)) => Obstacle::BeingWritten,

@@ -38,8 +38,8 @@ pub fn write(key: &str, value: &str) -> io::Result<()> {
 }
 
 fn path(key: &str) -> io::Result<PathBuf> {
-    let fine = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
-    if key.split('/').all(fine) {
+    let is_valid = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
+    if key.split('/').all(is_valid) {
         Ok(Path::new(ROOT).join(key))
     } else {
         Err(io::Error::from(io::ErrorKind::InvalidInput))
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_read_and_left_alone_if_right() {
+    fn setting_is_read_and_not_rewritten_if_unchanged() {
         let ttl = read("net/ipv4/ip_default_ttl").unwrap();
         assert!(ttl.parse::<u8>().is_ok());
         assert_eq!(swap("net/ipv4/ip_default_ttl", &ttl).unwrap(), ttl);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_cannot_lead_elsewhere() {
+    fn keys_cannot_escape_proc_sys() {
         for key in ["", "/etc/passwd", "net/../../self/comm", "net//ipv4", "net/./ipv4", "net/"] {
             assert_eq!(read(key).unwrap_err().kind(), io::ErrorKind::InvalidInput, "{key}");
         }

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use crate::ffi::{check, zeroed};
 
 /// The terminal's settings before [`read_keys`].
-static BEFORE: OnceLock<libc::termios> = OnceLock::new();
+static ORIGINAL: OnceLock<libc::termios> = OnceLock::new();
 
 /// Whether a character controls a terminal instead of being shown: a C0 or C1 control, a line or paragraph separator,
 /// or one that changes the direction of the text.
@@ -57,7 +57,7 @@ pub fn read_keys() -> io::Result<()> {
     let mut settings: libc::termios = unsafe { zeroed() };
     // SAFETY: `settings` is a live local that the call fills.
     check(unsafe { libc::tcgetattr(libc::STDIN_FILENO, &raw mut settings) })?;
-    let _ = BEFORE.set(settings);
+    let _ = ORIGINAL.set(settings);
     settings.c_lflag &= !(libc::ICANON | libc::ECHO | libc::ISIG);
     settings.c_cc[libc::VMIN] = 0;
     settings.c_cc[libc::VTIME] = 0;
@@ -68,7 +68,7 @@ pub fn read_keys() -> io::Result<()> {
 
 /// Sets the terminal as it was before [`read_keys`].
 pub fn restore() {
-    if let Some(settings) = BEFORE.get() {
+    if let Some(settings) = ORIGINAL.get() {
         // SAFETY: the settings live as long as the program, and the call only reads them.
         unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSAFLUSH, settings) };
     }
@@ -89,6 +89,6 @@ pub fn size() -> Option<(u16, u16)> {
     // SAFETY: a struct of integers.
     let mut size: libc::winsize = unsafe { zeroed() };
     // SAFETY: TIOCGWINSZ fills a winsize, which `size` is.
-    let asked = unsafe { libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &raw mut size) };
-    (asked == 0 && size.ws_col > 0 && size.ws_row > 0).then_some((size.ws_col, size.ws_row))
+    let result = unsafe { libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &raw mut size) };
+    (result == 0 && size.ws_col > 0 && size.ws_row > 0).then_some((size.ws_col, size.ws_row))
 }

@@ -92,11 +92,11 @@ pub fn own_ids() -> (u32, u32) {
 ///
 /// # Errors
 /// The directory does not exist, or not permitted.
-pub fn change_root(folder: &Path) -> io::Result<()> {
+pub fn change_root(directory: &Path) -> io::Result<()> {
     crate::logging::time::prepare();
     crate::crypt::load();
     crate::null::keep();
-    nix::unistd::chroot(folder)?;
+    nix::unistd::chroot(directory)?;
     Ok(nix::unistd::chdir("/")?)
 }
 
@@ -105,9 +105,9 @@ pub fn change_root(folder: &Path) -> io::Result<()> {
 /// # Errors
 /// No temporary directory can be created, or not permitted.
 pub fn change_to_empty_root() -> io::Result<()> {
-    let folder = nix::unistd::mkdtemp(&std::env::temp_dir().join("standfast.XXXXXX"))?;
-    std::env::set_current_dir(&folder)?;
-    fs::remove_dir(&folder)?;
+    let directory = nix::unistd::mkdtemp(&std::env::temp_dir().join("standfast.XXXXXX"))?;
+    std::env::set_current_dir(&directory)?;
+    fs::remove_dir(&directory)?;
     // After a change of user, lookups should fail with ENOENT, not EACCES.
     fs::set_permissions(".", Permissions::from_mode(0o555))?;
     change_root(Path::new("."))
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_sudo_is_who_logged_in() {
+    fn sudo_shows_the_login_user() {
         let table = "root:x:0:0:root:/root:/bin/sh\nalice:x:1000:1000::/home/alice:/bin/sh\n";
         assert_eq!(describe(table, Some(1000), 0), "alice as root");
         assert_eq!(describe(table, Some(u32::MAX), 0), "root");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_not() {
+    fn unknown_users_and_groups_are_not_found() {
         assert_eq!(user("no such user").unwrap(), None);
         assert_eq!(group("no such group").unwrap(), None);
         assert_eq!(user("4294967290").unwrap(), None);

@@ -43,30 +43,30 @@ impl Question {
 pub fn who_has(
     ifindex: u32,
     own: [u8; 6],
-    questions: &[Question],
-    patience: Duration,
+    requests: &[Question],
+    timeout: Duration,
 ) -> io::Result<Vec<Answer>> {
     let arp = u16::from(EtherType::Arp);
     let fd = ffi::socket(libc::AF_PACKET, libc::SOCK_RAW, i32::from(arp.to_be()))?;
     ffi::bind(fd.as_fd(), &Address::link(ifindex, arp))?;
-    let (nobody, everybody) = ([0; 6], [0xff; 6]);
-    for question in questions {
-        let sender = (HardwareAddress::Ethernet(own), question.sender);
-        let target = (HardwareAddress::Ethernet(nobody), question.target);
-        let Some(question) = Repr::new(Operation::Request, sender, target) else { continue };
+    let (unknown, broadcast) = ([0; 6], [0xff; 6]);
+    for request in requests {
+        let sender = (HardwareAddress::Ethernet(own), request.sender);
+        let target = (HardwareAddress::Ethernet(unknown), request.target);
+        let Some(request) = Repr::new(Operation::Request, sender, target) else { continue };
         let mut frame = Vec::with_capacity(64);
-        ethernet::Repr { destination: everybody, source: own, ethertype: EtherType::Arp }
+        ethernet::Repr { destination: broadcast, source: own, ethertype: EtherType::Arp }
             .emit(&mut frame);
-        question.emit(&mut frame);
+        request.emit(&mut frame);
         send(fd.as_raw_fd(), &frame, MsgFlags::empty())?;
     }
-    let deadline = Instant::now() + patience;
-    let mut answers: Vec<Answer> = Vec::new();
+    let deadline = Instant::now() + timeout;
+    let mut replies: Vec<Answer> = Vec::new();
     let mut buffer = [0; 256];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Ok(answers);
+            return Ok(replies);
         }
         let wait = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
         match poll(&mut [PollFd::new(fd.as_fd(), PollFlags::POLLIN)], wait) {
@@ -79,18 +79,18 @@ pub fn who_has(
             Err(Errno::EAGAIN | Errno::EINTR) => continue,
             Err(error) => return Err(error.into()),
         };
-        if let Some(answer) = read(&buffer[..len])
-            && questions.iter().any(|it| it.target == answer.0)
-            && answer.1 != own
-            && !answers.contains(&answer)
+        if let Some(reply) = parse_sender(&buffer[..len])
+            && requests.iter().any(|it| it.target == reply.0)
+            && reply.1 != own
+            && !replies.contains(&reply)
         {
-            answers.push(answer);
+            replies.push(reply);
         }
     }
 }
 
 /// The sender's addresses in an ARP packet. Requests contain them too.
-fn read(frame: &[u8]) -> Option<Answer> {
+fn parse_sender(frame: &[u8]) -> Option<Answer> {
     let frame = ethernet::Packet::new_checked(frame).ok()?;
     let packet = Packet::new_checked(frame.payload()).ok()?;
     match Repr::parse(&packet).ok()?.sender() {
@@ -104,17 +104,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_names_the_address_and_its_owner() {
+    fn reply_yields_the_address_and_its_owner() {
         let mut frame = Vec::new();
         let (one, other) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]);
         ethernet::Repr { destination: one, source: other, ethertype: EtherType::Arp }
             .emit(&mut frame);
         let ip = Ipv4Addr::new(192, 0, 2, 9);
         let [one, owner] = [one, other].map(HardwareAddress::Ethernet);
-        let answer = Repr::new(Operation::Reply, (owner, ip), (one, Ipv4Addr::UNSPECIFIED));
-        answer.unwrap().emit(&mut frame);
-        assert_eq!(read(&frame), Some((ip, other)));
-        assert_eq!(read(&frame[..30]), None);
-        assert_eq!(read(&[]), None);
+        let reply = Repr::new(Operation::Reply, (owner, ip), (one, Ipv4Addr::UNSPECIFIED));
+        reply.unwrap().emit(&mut frame);
+        assert_eq!(parse_sender(&frame), Some((ip, other)));
+        assert_eq!(parse_sender(&frame[..30]), None);
+        assert_eq!(parse_sender(&[]), None);
     }
 }

@@ -24,7 +24,7 @@ fn main() {
         give_back();
         (small, before, meanwhile, growth(), huge)
     });
-    let trial = Trial::test("steps_are_large_while_they_are_wanted", move || {
+    let trial = Trial::test("heap_grows_in_large_steps_only_while_requested", move || {
         let Some((small, before, meanwhile, after, huge)) = grown else { return Ok(()) };
         if huge {
             return Err("huge pages are still requested".into());
@@ -87,13 +87,13 @@ fn growth() -> u64 {
 }
 
 fn wants_huge_pages() -> bool {
-    let maps = fs::read_to_string("/proc/self/smaps").expect("/proc is there");
+    let maps = fs::read_to_string("/proc/self/smaps").expect("/proc is mounted");
     let mut flags = maps.lines().filter_map(|line| line.strip_prefix("VmFlags:"));
     flags.any(|flags| flags.split(' ').any(|flag| flag == "hg"))
 }
 
 fn end_of_heap() -> u64 {
-    let maps = fs::read_to_string("/proc/self/maps").expect("/proc is there");
+    let maps = fs::read_to_string("/proc/self/maps").expect("/proc is mounted");
     // A part with huge pages has a line of its own.
     let heap = maps.lines().rfind(|line| line.ends_with("[heap]"));
     let range = heap.and_then(|line| line.split(' ').next()?.split_once('-'));

@@ -35,20 +35,23 @@ fn main() -> ExitCode {
             "v4_adverts_of_many_interfaces_leave_together",
             v4_adverts_of_many_interfaces_leave_together,
         ),
-        ("v4_multicast_goes_to_no_gateway", v4_multicast_goes_to_no_gateway),
-        ("adverts_by_a_virtual_mac_carry_it", adverts_by_a_virtual_mac_carry_it),
-        ("v4_unicast_is_heard_on_any_interface", v4_unicast_is_heard_on_any_interface),
+        ("v4_multicast_bypasses_gateway_routes", v4_multicast_bypasses_gateway_routes),
+        ("adverts_on_a_macvlan_use_the_virtual_mac", adverts_on_a_macvlan_use_the_virtual_mac),
+        ("v4_unicast_is_received_on_any_interface", v4_unicast_is_received_on_any_interface),
         ("ah_has_its_own_sockets", ah_has_its_own_sockets),
         ("v6_multicast_has_hop_limit_and_class", v6_multicast_has_hop_limit_and_class),
         ("v6_unicast_leaves_by_its_interface", v6_unicast_leaves_by_its_interface),
         ("v6_adverts_larger_than_the_mtu_arrive", v6_adverts_larger_than_the_mtu_arrive),
-        ("a_failure_does_not_keep_back_the_rest", a_failure_does_not_keep_back_the_rest),
-        ("only_possible_memberships_are_accepted", only_possible_memberships_are_accepted),
+        ("failed_packet_does_not_block_the_others", failed_packet_does_not_block_the_others),
+        ("invalid_memberships_are_rejected", invalid_memberships_are_rejected),
         ("a_thousand_frames_leave_in_order", a_thousand_frames_leave_in_order),
-        ("a_burst_of_bfd_is_heard", a_burst_of_bfd_is_heard),
-        ("dead_neighbours_leave_room_for_bfd", dead_neighbours_leave_room_for_bfd),
-        ("who_has_an_address_says_so", who_has_an_address_says_so),
-        ("a_driver_tells_of_its_link", a_driver_tells_of_its_link),
+        ("bfd_burst_is_received", bfd_burst_is_received),
+        (
+            "dead_neighbours_do_not_fill_the_bfd_send_buffer",
+            dead_neighbours_do_not_fill_the_bfd_send_buffer,
+        ),
+        ("address_holder_replies_to_arp_probe", address_holder_replies_to_arp_probe),
+        ("driver_reports_link_state", driver_reports_link_state),
     ];
     let trials = tests
         .into_iter()
@@ -63,14 +66,14 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-fn a_driver_tells_of_its_link() {
+fn driver_reports_link_state() {
     ip("link add near type veth peer name far");
     ip("link set near up");
     ip("link set far up");
     await_carrier("near");
     let methods = [None, Some(Method::Mii), Some(Method::Ethtool), Some(Method::Flags)];
     let all = || methods.map(|method| has_link("near", method).unwrap());
-    assert_eq!(all(), [true; 4], "a cable has no MII: that is passed over");
+    assert_eq!(all(), [true; 4], "veth has no MII, so that method is skipped");
     ip("link set far down");
     let deadline = Instant::now() + Duration::from_secs(10);
     while all() != [false; 4] {
@@ -86,7 +89,8 @@ fn a_driver_tells_of_its_link() {
 }
 
 fn ip(arguments: &str) {
-    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is there");
+    let status =
+        Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
     assert!(status.success(), "ip {arguments}");
 }
 
@@ -104,7 +108,7 @@ fn await_carrier(name: &str) {
 }
 
 /// Creates a veth pair `near{n}` and `far{n}`, and returns their indices.
-fn cable(number: u32) -> (u32, u32) {
+fn veth_pair(number: u32) -> (u32, u32) {
     let (near, far) = (format!("near{number}"), format!("far{number}"));
     ip(&format!("link add {near} type veth peer name {far}"));
     for name in [&near, &far] {
@@ -141,12 +145,12 @@ fn group4() -> Ipv4Addr {
 }
 
 fn receiver(family: Family, ifindex: u32) -> Receiver {
-    let receiver = outsider(family, ifindex);
+    let receiver = unjoined_receiver(family, ifindex);
     receiver.join(wire::vrrp::multicast(family), ifindex).unwrap();
     receiver
 }
 
-fn outsider(family: Family, ifindex: u32) -> Receiver {
+fn unjoined_receiver(family: Family, ifindex: u32) -> Receiver {
     Receiver::open(&ReceiverConfig {
         family,
         protocol: wire::vrrp::PROTOCOL,
@@ -158,7 +162,7 @@ fn outsider(family: Family, ifindex: u32) -> Receiver {
 
 /// A received packet.
 #[derive(Debug)]
-struct Heard {
+struct ReceivedPacket {
     source: IpAddr,
     destination: IpAddr,
     ifindex: u32,
@@ -167,38 +171,38 @@ struct Heard {
 }
 
 /// Receives `count` packets, within 10 s.
-fn hear(receiver: &Receiver, count: usize) -> Vec<Heard> {
+fn receive_packets(receiver: &Receiver, count: usize) -> Vec<ReceivedPacket> {
     let deadline = Instant::now() + Duration::from_secs(10);
-    let (mut heard, mut batch) = (Vec::new(), RecvBatch::default());
-    while heard.len() < count {
-        assert!(Instant::now() < deadline, "heard {} of {count}", heard.len());
+    let (mut received, mut batch) = (Vec::new(), RecvBatch::default());
+    while received.len() < count {
+        assert!(Instant::now() < deadline, "received {} of {count}", received.len());
         let mut fds = [PollFd::new(receiver.as_fd(), PollFlags::POLLIN)];
         poll(&mut fds, 1000_u16).unwrap();
-        take(receiver, &mut batch, &mut heard);
+        receive_pending(receiver, &mut batch, &mut received);
     }
-    heard
+    received
 }
 
 /// Receives all pending packets.
-fn take(receiver: &Receiver, batch: &mut RecvBatch, heard: &mut Vec<Heard>) {
+fn receive_pending(receiver: &Receiver, batch: &mut RecvBatch, received: &mut Vec<ReceivedPacket>) {
     while receiver.receive(batch).unwrap() > 0 {
-        for received in batch.iter() {
-            assert!(!received.truncated);
-            heard.push(Heard {
-                source: received.source.unwrap(),
-                destination: received.destination.unwrap(),
-                ifindex: received.ifindex,
-                hop_limit: received.hop_limit,
-                bytes: received.bytes.to_vec(),
+        for datagram in batch.iter() {
+            assert!(!datagram.truncated);
+            received.push(ReceivedPacket {
+                source: datagram.source.unwrap(),
+                destination: datagram.destination.unwrap(),
+                ifindex: datagram.ifindex,
+                hop_limit: datagram.hop_limit,
+                bytes: datagram.bytes.to_vec(),
             });
         }
     }
 }
 
 fn assert_silent(receiver: &Receiver) {
-    let (mut heard, mut batch) = (Vec::new(), RecvBatch::default());
-    take(receiver, &mut batch, &mut heard);
-    assert!(heard.is_empty(), "{heard:?}");
+    let (mut received, mut batch) = (Vec::new(), RecvBatch::default());
+    receive_pending(receiver, &mut batch, &mut received);
+    assert!(received.is_empty(), "{received:?}");
 }
 
 /// Captures every frame in the namespace, in both directions.
@@ -222,24 +226,24 @@ fn frames(capture: &OwnedFd, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
 }
 
 fn v4_multicast_reaches_members_only() {
-    let (near, far) = cable(0);
+    let (near, far) = veth_pair(0);
     let member = receiver(Family::V4, far);
-    let stranger = outsider(Family::V4, far);
+    let non_member = unjoined_receiver(Family::V4, far);
     let ourselves = receiver(Family::V4, near);
     let capture = capture();
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
     let bytes = v4_packet(wire::vrrp::PROTOCOL, group4(), 1);
     let failed = sender.send(&[packet(Some(near), SOURCE.into(), group4().into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    let heard = hear(&member, 1).remove(0);
-    assert_eq!((heard.source, heard.destination), (SOURCE.into(), group4().into()));
-    assert_eq!((heard.ifindex, heard.hop_limit), (far, None));
+    let received = receive_packets(&member, 1).remove(0);
+    assert_eq!((received.source, received.destination), (SOURCE.into(), group4().into()));
+    assert_eq!((received.ifindex, received.hop_limit), (far, None));
     // We set the class, TTL and payload; the kernel sets the length and checksum.
-    assert_eq!((heard.bytes[1], heard.bytes[8]), (0xc0, 255));
-    assert_eq!(heard.bytes[2..4], 28_u16.to_be_bytes());
-    assert_ne!(heard.bytes[10..12], [0, 0]);
-    assert_eq!(heard.bytes[20..], bytes[20..]);
-    assert_silent(&stranger);
+    assert_eq!((received.bytes[1], received.bytes[8]), (0xc0, 255));
+    assert_eq!(received.bytes[2..4], 28_u16.to_be_bytes());
+    assert_ne!(received.bytes[10..12], [0, 0]);
+    assert_eq!(received.bytes[20..], bytes[20..]);
+    assert_silent(&non_member);
     assert_silent(&ourselves);
     let seen =
         frames(&capture, |frame| frame[12..14] == [8, 0] && frame[23] == wire::vrrp::PROTOCOL);
@@ -248,23 +252,23 @@ fn v4_multicast_reaches_members_only() {
     assert_eq!(seen[0][..6], [0x01, 0, 0x5e, 0, 0, 0x12]);
 }
 
-fn v4_multicast_goes_to_no_gateway() {
-    let (near, far) = cable(0);
+fn v4_multicast_bypasses_gateway_routes() {
+    let (near, far) = veth_pair(0);
     ip("addr add 198.51.100.2/24 dev near0");
     ip("route add 224.0.0.0/4 via 198.51.100.1");
     let group = Ipv4Addr::new(239, 100, 100, 100);
-    let member = outsider(Family::V4, far);
+    let member = unjoined_receiver(Family::V4, far);
     member.join(group.into(), far).unwrap();
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
     let bytes = v4_packet(wire::vrrp::PROTOCOL, group, 1);
     let failed = sender.send(&[packet(Some(near), SOURCE.into(), group.into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    assert_eq!(hear(&member, 1)[0].destination, group);
+    assert_eq!(receive_packets(&member, 1)[0].destination, group);
 }
 
 fn v4_adverts_of_many_interfaces_leave_together() {
-    let cables: Vec<_> = (0..3).map(cable).collect();
-    let receivers: Vec<_> = cables.iter().map(|(_, far)| receiver(Family::V4, *far)).collect();
+    let pairs: Vec<_> = (0..3).map(veth_pair).collect();
+    let receivers: Vec<_> = pairs.iter().map(|(_, far)| receiver(Family::V4, *far)).collect();
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
     let bytes: Vec<_> =
         (0..600).map(|mark| v4_packet(wire::vrrp::PROTOCOL, group4(), mark)).collect();
@@ -272,24 +276,24 @@ fn v4_adverts_of_many_interfaces_leave_together() {
         .iter()
         .enumerate()
         .map(|(number, bytes)| {
-            let near = cables[number % cables.len()].0;
+            let near = pairs[number % pairs.len()].0;
             packet(Some(near), SOURCE.into(), group4().into(), bytes)
         })
         .collect();
     let failed = sender.send(&packets);
     assert!(failed.is_empty(), "{failed:?}");
     for (number, receiver) in receivers.iter().enumerate() {
-        let heard = hear(receiver, 200);
-        let marks: Vec<_> = heard.iter().map(|heard| heard.bytes[24..].to_vec()).collect();
+        let received = receive_packets(receiver, 200);
+        let marks: Vec<_> = received.iter().map(|received| received.bytes[24..].to_vec()).collect();
         let expected: Vec<_> =
-            (0..200_u32).map(|place| (place * 3 + number as u32).to_be_bytes().to_vec()).collect();
+            (0..200_u32).map(|index| (index * 3 + number as u32).to_be_bytes().to_vec()).collect();
         assert_eq!(marks, expected);
-        assert!(heard.iter().all(|heard| heard.ifindex == cables[number].1));
+        assert!(received.iter().all(|received| received.ifindex == pairs[number].1));
     }
 }
 
-fn adverts_by_a_virtual_mac_carry_it() {
-    let (near, far) = cable(0);
+fn adverts_on_a_macvlan_use_the_virtual_mac() {
+    let (near, far) = veth_pair(0);
     let mac = [0, 0, 0x5e, 0, 1, 5];
     ip("link add vrrp.5 link near0 address 00:00:5e:00:01:05 type macvlan mode private");
     ip("link set vrrp.5 addrgenmode none");
@@ -306,13 +310,13 @@ fn adverts_by_a_virtual_mac_carry_it() {
     // The device has no address, so the source is its parent's or any other.
     let failed = sender.send(&[packet(Some(ifindex), SOURCE.into(), group4().into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    assert_eq!(hear(&member, 1)[0].source, IpAddr::V4(SOURCE));
+    assert_eq!(receive_packets(&member, 1)[0].source, IpAddr::V4(SOURCE));
     let seen =
         frames(&capture, |frame| frame[12..14] == [8, 0] && frame[23] == wire::vrrp::PROTOCOL);
     assert!(!seen.is_empty() && seen.iter().all(|frame| frame[6..12] == mac));
 }
 
-fn v4_unicast_is_heard_on_any_interface() {
+fn v4_unicast_is_received_on_any_interface() {
     ip("link set lo up");
     ip("addr add 198.51.100.2/32 dev lo");
     ip("addr add 198.51.100.3/32 dev lo");
@@ -333,12 +337,12 @@ fn v4_unicast_is_heard_on_any_interface() {
     let burst = vec![packet(None, source.into(), destination.into(), &bytes); 400];
     let failed = sender.send(&burst);
     assert!(failed.is_empty(), "{failed:?}");
-    let heard = hear(&receiver, burst.len()).remove(0);
-    assert_eq!((heard.source, heard.destination), (source.into(), destination.into()));
+    let received = receive_packets(&receiver, burst.len()).remove(0);
+    assert_eq!((received.source, received.destination), (source.into(), destination.into()));
 }
 
 fn ah_has_its_own_sockets() {
-    let (near, far) = cable(0);
+    let (near, far) = veth_pair(0);
     let vrrp = receiver(Family::V4, far);
     let ah = Receiver::open(&ReceiverConfig {
         family: Family::V4,
@@ -353,12 +357,12 @@ fn ah_has_its_own_sockets() {
     let bytes = v4_packet(wire::ah::PROTOCOL, group4(), 1);
     let failed = sender.send(&[packet(Some(near), SOURCE.into(), group4().into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    assert_eq!(hear(&ah, 1)[0].bytes[9], wire::ah::PROTOCOL);
+    assert_eq!(receive_packets(&ah, 1)[0].bytes[9], wire::ah::PROTOCOL);
     assert_silent(&vrrp);
 }
 
 fn v6_multicast_has_hop_limit_and_class() {
-    let (near, far) = cable(0);
+    let (near, far) = veth_pair(0);
     let (member, ourselves) = (receiver(Family::V6, far), receiver(Family::V6, near));
     let capture = capture();
     let sender = Sender::open(Family::V6, wire::vrrp::PROTOCOL).unwrap();
@@ -366,11 +370,11 @@ fn v6_multicast_has_hop_limit_and_class() {
     let group = wire::vrrp::multicast(Family::V6);
     let failed = sender.send(&[packet(Some(near), NEAR6.into(), group, &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    let heard = hear(&member, 1).remove(0);
-    assert_eq!((heard.source, heard.destination), (NEAR6.into(), group));
-    assert_eq!((heard.ifindex, heard.hop_limit), (far, Some(255)));
+    let received = receive_packets(&member, 1).remove(0);
+    assert_eq!((received.source, received.destination), (NEAR6.into(), group));
+    assert_eq!((received.ifindex, received.hop_limit), (far, Some(255)));
     // The caller computes the checksum: the socket neither writes nor verifies it.
-    assert_eq!(heard.bytes, bytes);
+    assert_eq!(received.bytes, bytes);
     assert_silent(&ourselves);
     let seen = frames(&capture, |frame| {
         frame[12..14] == [0x86, 0xdd] && frame[20] == wire::vrrp::PROTOCOL
@@ -382,8 +386,8 @@ fn v6_multicast_has_hop_limit_and_class() {
 }
 
 fn v6_unicast_leaves_by_its_interface() {
-    let (near, _) = cable(0);
-    cable(1);
+    let (near, _) = veth_pair(0);
+    veth_pair(1);
     for (link, metric) in [(0, 2), (1, 1)] {
         ip(&format!("neigh add 2001:db8::2 lladdr 02:00:00:00:00:0{link} dev near{link}"));
         ip(&format!("route add 2001:db8::/64 dev near{link} metric {metric}"));
@@ -403,18 +407,18 @@ fn v6_unicast_leaves_by_its_interface() {
 }
 
 fn v6_adverts_larger_than_the_mtu_arrive() {
-    let (near, far) = cable(0);
+    let (near, far) = veth_pair(0);
     let member = receiver(Family::V6, far);
     let sender = Sender::open(Family::V6, wire::vrrp::PROTOCOL).unwrap();
-    let bytes: Vec<_> = (0..8 + 255 * 16_u32).map(|place| place as u8).collect();
+    let bytes: Vec<_> = (0..8 + 255 * 16_u32).map(|index| index as u8).collect();
     let failed =
         sender.send(&[packet(Some(near), NEAR6.into(), wire::vrrp::multicast(Family::V6), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
-    assert_eq!(hear(&member, 1)[0].bytes, bytes);
+    assert_eq!(receive_packets(&member, 1)[0].bytes, bytes);
 }
 
-fn a_failure_does_not_keep_back_the_rest() {
-    let (near, far) = cable(0);
+fn failed_packet_does_not_block_the_others() {
+    let (near, far) = veth_pair(0);
     let member = receiver(Family::V4, far);
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
     let bytes: Vec<_> =
@@ -429,15 +433,16 @@ fn a_failure_does_not_keep_back_the_rest() {
         .collect();
     let failed = sender.send(&packets);
     assert_eq!(failed.iter().map(|failure| failure.index).collect::<Vec<_>>(), [1, 3]);
-    let marks: Vec<_> = hear(&member, 3).iter().map(|heard| heard.bytes[27]).collect();
+    let marks: Vec<_> =
+        receive_packets(&member, 3).iter().map(|received| received.bytes[27]).collect();
     assert_eq!(marks, [0, 2, 4]);
     // An address of the other family is rejected, not silently dropped.
     let wrong = packet(Some(near), NEAR6.into(), wire::vrrp::multicast(Family::V6), &bytes[0]);
     assert_eq!(sender.send(&[wrong]).len(), 1);
 }
 
-fn only_possible_memberships_are_accepted() {
-    let (_, far) = cable(0);
+fn invalid_memberships_are_rejected() {
+    let (_, far) = veth_pair(0);
     for family in [Family::V4, Family::V6] {
         let member = receiver(family, far);
         member.join(wire::vrrp::multicast(family), far).unwrap();
@@ -448,7 +453,7 @@ fn only_possible_memberships_are_accepted() {
 }
 
 fn a_thousand_frames_leave_in_order() {
-    let cables: Vec<_> = (0..4).map(cable).collect();
+    let pairs: Vec<_> = (0..4).map(veth_pair).collect();
     let capture = capture();
     let socket = FrameSocket::open().unwrap();
     let bytes: Vec<_> = (0..1000_u32)
@@ -463,7 +468,7 @@ fn a_thousand_frames_leave_in_order() {
     let burst: Vec<_> = bytes
         .iter()
         .enumerate()
-        .map(|(number, bytes)| Frame { ifindex: cables[number % 4].0, bytes })
+        .map(|(number, bytes)| Frame { ifindex: pairs[number % 4].0, bytes })
         .collect();
     let start = Instant::now();
     let failed = socket.send(&burst);
@@ -484,8 +489,8 @@ fn a_thousand_frames_leave_in_order() {
     assert_eq!(frames(&capture, is_ours).len(), 12);
 }
 
-fn dead_neighbours_leave_room_for_bfd() {
-    cable(0);
+fn dead_neighbours_do_not_fill_the_bfd_send_buffer() {
+    veth_pair(0);
     ip(&format!("addr add {SOURCE}/24 dev near0"));
     let to = |host| sys::bfd_socket::Packet {
         ifindex: None,
@@ -500,7 +505,7 @@ fn dead_neighbours_leave_room_for_bfd() {
     assert_eq!(failed.len(), 0);
 }
 
-fn a_burst_of_bfd_is_heard() {
+fn bfd_burst_is_received() {
     ip("link set lo up");
     let receiver = sys::bfd_socket::Receiver::open(Family::V4, 3784).unwrap();
     let packet = sys::bfd_socket::Packet {
@@ -513,19 +518,19 @@ fn a_burst_of_bfd_is_heard() {
     // More than the default socket buffer holds.
     let burst = vec![packet; 400];
     assert_eq!(receiver.send(&burst).len(), 0);
-    let (mut batch, mut heard) = (RecvBatch::new(8, 64), 0);
+    let (mut batch, mut received) = (RecvBatch::new(8, 64), 0);
     let until = Instant::now() + Duration::from_secs(10);
-    while heard < burst.len() && Instant::now() < until {
-        heard += receiver.receive(&mut batch).unwrap();
+    while received < burst.len() && Instant::now() < until {
+        received += receiver.receive(&mut batch).unwrap();
     }
-    assert_eq!(heard, burst.len());
+    assert_eq!(received, burst.len());
 }
 
-fn who_has_an_address_says_so() {
-    let (near, _) = cable(0);
-    let asked = [1, 200].map(|host| Ipv4Addr::new(203, 0, 113, host));
+fn address_holder_replies_to_arp_probe() {
+    let (near, _) = veth_pair(0);
+    let targets = [1, 200].map(|host| Ipv4Addr::new(203, 0, 113, host));
     let own = [2, 0, 0, 0, 0, 9];
-    let probes = asked.map(sys::who_has::Question::probe);
-    let answers = sys::who_has::who_has(near, own, &probes, Duration::from_millis(300)).unwrap();
-    assert_eq!(answers.iter().map(|(address, _)| *address).collect::<Vec<_>>(), asked[..1]);
+    let probes = targets.map(sys::who_has::Question::probe);
+    let replies = sys::who_has::who_has(near, own, &probes, Duration::from_millis(300)).unwrap();
+    assert_eq!(replies.iter().map(|(address, _)| *address).collect::<Vec<_>>(), targets[..1]);
 }

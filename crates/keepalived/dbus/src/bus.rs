@@ -23,32 +23,32 @@ use crate::objects::{Call, CallResult, Change, DAEMON, INSTANCE, number};
 use crate::role::Service;
 
 /// Timeout for connecting to the bus and for its responses.
-const BUS: Duration = Duration::from_secs(10);
+const BUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pauses between attempts to connect.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Serves the bus forever. A connection problem is logged once.
 pub(crate) async fn serve(service: Rc<Service>) {
-    let (mut pause, mut is_known) = (FIRST_PAUSE, false);
+    let (mut pause, mut is_logged) = (FIRST_PAUSE, false);
     let mut names = service.name.subscribe();
     loop {
         let name = names.borrow_and_update().clone();
         match connect(&name).await {
             Ok(messages) => {
                 log::info!("D-Bus: serving {name}");
-                is_known = tokio::select! {
-                    () = converse(&service, messages) => true,
+                is_logged = tokio::select! {
+                    () = serve_connection(&service, messages) => true,
                     _ = names.changed() => false,
                 };
                 service.bus.take();
-                if is_known {
+                if is_logged {
                     log::warn!("D-Bus: lost the connection to the bus; reconnecting");
                 }
                 pause = FIRST_PAUSE;
             }
             Err(reason) => {
-                if !std::mem::replace(&mut is_known, true) {
+                if !std::mem::replace(&mut is_logged, true) {
                     log::warn!("D-Bus: cannot register {name} yet: {reason}");
                 }
             }
@@ -60,9 +60,11 @@ pub(crate) async fn serve(service: Rc<Service>) {
 
 async fn connect(name: &str) -> Result<MessageStream, String> {
     // A second daemon of this machine must not take the name away.
-    let builder =
-        Builder::system().name(name.to_owned()).allow_name_replacements(false).method_timeout(BUS);
-    match timeout(BUS, builder.build_message_stream()).await {
+    let builder = Builder::system()
+        .name(name.to_owned())
+        .allow_name_replacements(false)
+        .method_timeout(BUS_TIMEOUT);
+    match timeout(BUS_TIMEOUT, builder.build_message_stream()).await {
         Ok(Ok(messages)) => Ok(messages),
         Ok(Err(zbus::Error::NameTaken)) => Err("another process owns this name".to_owned()),
         Ok(Err(zbus::Error::FDO(error))) if matches!(*error, Error::AccessDenied(_)) => {
@@ -74,17 +76,17 @@ async fn connect(name: &str) -> Result<MessageStream, String> {
 }
 
 /// Serves a connection until it ends.
-async fn converse(service: &Rc<Service>, mut messages: MessageStream) {
+async fn serve_connection(service: &Rc<Service>, mut messages: MessageStream) {
     let bus = Connection::from(&messages);
     service.bus.replace(Some(bus.clone()));
-    tell(service, "VrrpStarted").await;
+    emit_daemon_signal(service, "VrrpStarted").await;
     let states = service.objects.borrow().states();
-    tell_states(service, states).await;
+    emit_state_changes(service, states).await;
     while let Some(message) = next(&mut messages).await {
         if let Ok(message) = message
             && message.message_type() == Type::MethodCall
         {
-            answer(service, &bus, message).await;
+            handle_call(service, &bus, message).await;
         }
     }
 }
@@ -94,10 +96,10 @@ async fn next(messages: &mut MessageStream) -> Option<zbus::Result<Message>> {
 }
 
 /// Replies to a call. A call that another process carries out gets its reply when that has finished.
-async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
+async fn handle_call(service: &Rc<Service>, bus: &Connection, message: Message) {
     let header = message.header();
     let body = message.body();
-    let words = body
+    let arguments = body
         .deserialize::<(&str, &str)>()
         .map(|(one, two)| vec![one, two])
         .or_else(|_| body.deserialize::<&str>().map(|one| vec![one]))
@@ -106,15 +108,15 @@ async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
         path: header.path().map_or("/", |path| path.as_str()),
         interface: header.interface().map(InterfaceName::as_str),
         method: header.member().map_or("", |member| member.as_str()),
-        words: words.unwrap_or_default(),
+        arguments: arguments.unwrap_or_default(),
     };
-    let answer = match call.method {
+    let result = match call.method {
         "Ping" | "GetMachineId" if call.interface == Some("org.freedesktop.DBus.Peer") => {
-            of_peer(call.method)
+            handle_peer_call(call.method)
         }
-        _ => service.objects.borrow().answer(&call),
+        _ => service.objects.borrow().handle_call(&call),
     };
-    match answer {
+    match result {
         Ok(CallResult::Nothing) => reply(bus, &header, Ok(&())).await,
         Ok(CallResult::Text(text)) => reply(bus, &header, Ok(&text)).await,
         Ok(CallResult::Value(_) | CallResult::Values(_)) if service.is_stale.get() => {
@@ -124,13 +126,15 @@ async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
         Ok(CallResult::Value(value)) => reply(bus, &header, Ok(&value)).await,
         Ok(CallResult::Values(values)) => reply(bus, &header, Ok(&values)).await,
         Err(error) => reply::<()>(bus, &header, Err(error)).await,
-        Ok(order @ (CallResult::Command(_) | CallResult::Reload)) => {
+        Ok(command @ (CallResult::Command(_) | CallResult::Reload)) => {
             let (service, bus, message) = (Rc::clone(service), bus.clone(), message.clone());
             tokio::task::spawn_local(async move {
                 let header = message.header();
                 let by = caller(&bus, &header).await;
-                let done = match order {
-                    CallResult::Command(order) => give(&service.link, &order, &by).await,
+                let done = match command {
+                    CallResult::Command(command) => {
+                        send_command(&service.link, &command, &by).await
+                    }
                     _ => reload(&service.link, by).await,
                 };
                 reply(&bus, &header, done.as_ref().map_err(|it| Error::Failed(it.clone()))).await;
@@ -139,7 +143,7 @@ async fn answer(service: &Rc<Service>, bus: &Connection, message: Message) {
     }
 }
 
-fn of_peer(method: &str) -> Result<CallResult, Error> {
+fn handle_peer_call(method: &str) -> Result<CallResult, Error> {
     if method == "Ping" {
         return Ok(CallResult::Nothing);
     }
@@ -150,12 +154,12 @@ fn of_peer(method: &str) -> Result<CallResult, Error> {
 async fn reply<B: serde::Serialize + DynamicType>(
     bus: &Connection,
     call: &Header<'_>,
-    with: Result<&B, Error>,
+    result: Result<&B, Error>,
 ) {
     if call.primary().flags().contains(Flags::NO_REPLY_EXPECTED) {
         return;
     }
-    let sent = match with {
+    let sent = match result {
         Ok(body) => bus.reply(call, body).await,
         Err(error) => bus.reply_dbus_error(call, error).await,
     };
@@ -167,20 +171,20 @@ async fn reply<B: serde::Serialize + DynamicType>(
 /// Describes the caller, for the log and the journal.
 async fn caller(bus: &Connection, call: &Header<'_>) -> String {
     let sender = call.sender().map_or("", |sender| sender.as_str());
-    let ask = async |method: &str| {
+    let query = async |method: &str| {
         let bus_itself = "org.freedesktop.DBus";
         let path = "/org/freedesktop/DBus";
         let reply = bus.call_method(Some(bus_itself), path, Some(bus_itself), method, &sender);
         reply.await.ok()?.body().deserialize::<u32>().ok()
     };
-    match (ask("GetConnectionUnixProcessID").await, ask("GetConnectionUnixUser").await) {
+    match (query("GetConnectionUnixProcessID").await, query("GetConnectionUnixUser").await) {
         (Some(pid), Some(uid)) => format!("{} by D-Bus", sys::users::who(pid, uid)),
         _ => format!("{sender} on D-Bus"),
     }
 }
 
-async fn give(link: &Link, order: &RouterRequest, by: &str) -> Result<(), String> {
-    match link.role(FAILOVER, &Attributed { order, by }).await {
+async fn send_command(link: &Link, command: &RouterRequest, by: &str) -> Result<(), String> {
+    match link.role(FAILOVER, &Attributed { order: command, by }).await {
         Ok(Some(Reply::Done(_))) => Ok(()),
         Ok(Some(Reply::Error(reason))) => Err(reason),
         Ok(Some(other)) => Err(format!("unexpected reply: {other:?}")),
@@ -195,13 +199,16 @@ async fn reload(link: &Link, by: String) -> Result<(), String> {
 }
 
 /// Emits a signal of the daemon's object, if the bus is connected.
-pub(crate) async fn tell(service: &Service, signal: &str) {
+pub(crate) async fn emit_daemon_signal(service: &Service, signal: &str) {
     let path = service.objects.borrow().daemon();
     emit(service, &path, DAEMON, signal, &()).await;
 }
 
 /// Emits the signals for state changes of instances.
-pub(crate) async fn tell_states(service: &Service, changes: impl IntoIterator<Item = Change>) {
+pub(crate) async fn emit_state_changes(
+    service: &Service,
+    changes: impl IntoIterator<Item = Change>,
+) {
     for (path, state) in changes {
         let state = number(state);
         emit(service, &path, INSTANCE, "VrrpStatusChange", &state.0).await;
@@ -228,8 +235,8 @@ async fn emit<B: serde::Serialize + DynamicType>(
 /// Emits the signals for the daemon's shutdown.
 pub(crate) async fn end(service: &Service) {
     let changes = service.objects.borrow_mut().end();
-    tell_states(service, changes).await;
-    tell(service, "VrrpStopped").await;
+    emit_state_changes(service, changes).await;
+    emit_daemon_signal(service, "VrrpStopped").await;
     let bus = service.bus.take();
     if let Some(bus) = bus
         && let Err(error) = bus.flush().await

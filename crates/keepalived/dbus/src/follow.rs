@@ -18,11 +18,11 @@ pub(crate) const FAILOVER: &str = "failover";
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// How long to wait for the failover role to apply a configuration.
-const RELOAD: Duration = Duration::from_secs(60);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of the liveness checks of the failover role.
-const BEAT: Duration = Duration::from_secs(1);
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a response for this long, the role hangs and another node has taken over.
-const SILENCE: Duration = Duration::from_secs(4);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Loads all instances, and subscribes to later events.
 pub(crate) async fn begin(service: &Service, generation: u64) -> Events {
@@ -35,8 +35,8 @@ pub(crate) async fn begin(service: &Service, generation: u64) -> Events {
 pub(crate) async fn follow(service: &Service, mut events: Events) {
     loop {
         for record in events.next(&service.link).await {
-            let change = service.objects.borrow_mut().hear(&record);
-            bus::tell_states(service, change).await;
+            let change = service.objects.borrow_mut().handle_event(&record);
+            bus::emit_state_changes(service, change).await;
         }
     }
 }
@@ -45,14 +45,14 @@ pub(crate) async fn follow(service: &Service, mut events: Events) {
 /// any user may make them.
 pub(crate) async fn watch(service: &Service) {
     // No subject has this name, so the reply is cheap.
-    let question = Request::History { subject: Some(String::new()) };
+    let request = Request::History { subject: Some(String::new()) };
     loop {
-        sleep(BEAT).await;
+        sleep(LIVENESS_INTERVAL).await;
         if let Ok(Some(mut role)) = service.link.connect(FAILOVER).await
-            && role.say(&question).await.is_ok()
+            && role.say(&request).await.is_ok()
         {
             let mut reply = pin!(role.reply());
-            let reply = match timeout(SILENCE, &mut reply).await {
+            let reply = match timeout(LIVENESS_TIMEOUT, &mut reply).await {
                 Ok(reply) => reply,
                 Err(_) => {
                     service.is_stale.set(true);
@@ -68,8 +68,8 @@ pub(crate) async fn watch(service: &Service) {
 
 /// Reloads the instances once the failover role has applied the new configuration.
 pub(crate) async fn reloaded(service: Rc<Service>, generation: u64) {
-    if timeout(RELOAD, load(&service, generation)).await.is_ok() {
-        bus::tell(&service, "VrrpReloaded").await;
+    if timeout(RELOAD_TIMEOUT, load(&service, generation)).await.is_ok() {
+        bus::emit_daemon_signal(&service, "VrrpReloaded").await;
     }
 }
 
@@ -81,7 +81,7 @@ async fn load(service: &Service, generation: u64) {
             && snapshot.node.config_generation >= generation
         {
             let changes = service.objects.borrow_mut().load(&snapshot);
-            return bus::tell_states(service, changes).await;
+            return bus::emit_state_changes(service, changes).await;
         }
         sleep(pause).await;
         pause = (pause * 2).min(LONGEST_PAUSE);

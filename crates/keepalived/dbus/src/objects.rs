@@ -39,7 +39,7 @@ pub(crate) struct Objects {
     no_interface: String,
     routers: Vec<Router>,
     /// The record number and state of the last event for each name. An event may arrive before an older snapshot.
-    heard: HashMap<String, (u64, State)>,
+    latest_events: HashMap<String, (u64, State)>,
 }
 
 /// A method call.
@@ -50,7 +50,7 @@ pub(crate) struct Call<'a> {
     pub(crate) interface: Option<&'a str>,
     pub(crate) method: &'a str,
     /// The arguments, as far as they are strings.
-    pub(crate) words: Vec<&'a str>,
+    pub(crate) arguments: Vec<&'a str>,
 }
 
 /// The reply to a call, or the action that it requests.
@@ -94,11 +94,11 @@ impl Objects {
             let interface = it.interface.as_deref().map_or(self.no_interface.clone(), element);
             let path =
                 format!("{}/Instance/{interface}/{}/IPv{}", self.root, it.vrid, it.ip_version);
-            let newer = self.heard.get(&it.name).copied().filter(|(seq, _)| *seq > seen);
+            let newer = self.latest_events.get(&it.name).copied().filter(|(seq, _)| *seq > seen);
             let (seen, state) = newer.unwrap_or((seen, it.state));
             routers.push(Router { name: it.name.clone(), path, state, seen });
         }
-        self.heard.retain(|name, _| routers.iter().any(|it| it.name == *name));
+        self.latest_events.retain(|name, _| routers.iter().any(|it| it.name == *name));
         let before = std::mem::replace(&mut self.routers, routers);
         let known = |path: &str| before.iter().find(|router| router.path == path);
         let is_new = |it: &&Router| known(&it.path).map_or(State::Init, |it| it.state) != it.state;
@@ -106,7 +106,7 @@ impl Objects {
     }
 
     /// Applies an event of the failover role. Returns the change, if any.
-    pub(crate) fn hear(&mut self, record: &Record) -> Option<Change> {
+    pub(crate) fn handle_event(&mut self, record: &Record) -> Option<Change> {
         // A sync group may have the name of an instance.
         if record.kind != "transition" {
             return None;
@@ -114,7 +114,7 @@ impl Objects {
         let (name, to) = (record.subject.as_deref()?, record.to.as_deref()?);
         let states = [State::Init, State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to)?;
-        self.heard.insert(name.to_owned(), (record.seq, state));
+        self.latest_events.insert(name.to_owned(), (record.seq, state));
         let mut routers = self.routers.iter_mut();
         let router = routers.find(|it| it.name == name && it.seen < record.seq)?;
         router.seen = record.seq;
@@ -142,31 +142,37 @@ impl Objects {
     ///
     /// # Errors
     /// There is no such object, interface, method or property.
-    pub(crate) fn answer(&self, call: &Call<'_>) -> Result<CallResult, Error> {
-        let place = self.place(call.path)?;
-        let own = match place {
+    pub(crate) fn handle_call(&self, call: &Call<'_>) -> Result<CallResult, Error> {
+        let target = self.resolve_path(call.path)?;
+        let own = match target {
             PathTarget::Intermediate => None,
             PathTarget::Daemon => Some(DAEMON),
             PathTarget::Router(_) => Some(INSTANCE),
         };
-        let of = |interface| call.interface.is_none_or(|it| it == interface);
+        let is_interface = |interface| call.interface.is_none_or(|it| it == interface);
         let instance = |router: &Router| router.name.clone();
-        match (call.method, &place) {
-            ("Introspect", _) if of("org.freedesktop.DBus.Introspectable") => {
-                return Ok(CallResult::Text(self.description(call.path, &place)));
+        match (call.method, &target) {
+            ("Introspect", _) if is_interface("org.freedesktop.DBus.Introspectable") => {
+                return Ok(CallResult::Text(self.description(call.path, &target)));
             }
             ("Get" | "GetAll" | "Set", PathTarget::Daemon | PathTarget::Router(_))
-                if of("org.freedesktop.DBus.Properties") =>
+                if is_interface("org.freedesktop.DBus.Properties") =>
             {
-                return properties(call, &place, own);
+                return properties(call, &target, own);
             }
-            ("PrintData", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Data)),
-            ("PrintStats", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Stats)),
-            ("PrintStatsClear", PathTarget::Daemon) if of(DAEMON) => {
+            ("PrintData", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(dump(Dump::Data));
+            }
+            ("PrintStats", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(dump(Dump::Stats));
+            }
+            ("PrintStatsClear", PathTarget::Daemon) if is_interface(DAEMON) => {
                 return Ok(dump(Dump::StatsAndClear));
             }
-            ("ReloadConfig", PathTarget::Daemon) if of(DAEMON) => return Ok(CallResult::Reload),
-            ("SendGarp", PathTarget::Router(router)) if of(INSTANCE) => {
+            ("ReloadConfig", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(CallResult::Reload);
+            }
+            ("SendGarp", PathTarget::Router(router)) if is_interface(INSTANCE) => {
                 return Ok(CallResult::Command(RouterRequest::Announce {
                     instance: instance(router),
                 }));
@@ -185,7 +191,7 @@ impl Objects {
         self.routers.iter().map(|it| it.path.clone()).chain([self.daemon()])
     }
 
-    fn place(&self, path: &str) -> Result<PathTarget<'_>, Error> {
+    fn resolve_path(&self, path: &str) -> Result<PathTarget<'_>, Error> {
         if path == self.daemon() {
             return Ok(PathTarget::Daemon);
         }
@@ -199,9 +205,9 @@ impl Objects {
     }
 
     /// The reply to `Introspect`.
-    fn description(&self, path: &str, place: &PathTarget<'_>) -> String {
+    fn description(&self, path: &str, target: &PathTarget<'_>) -> String {
         let mut text = String::from(HEAD);
-        match place {
+        match target {
             PathTarget::Intermediate => {}
             PathTarget::Daemon => text.push_str(&[STANDARD, DAEMON_DESCRIPTION].concat()),
             PathTarget::Router(_) => text.push_str(&[STANDARD, INSTANCE_DESCRIPTION].concat()),
@@ -257,21 +263,21 @@ fn values(router: &Router) -> HashMap<&'static str, Variant<'static>> {
 
 fn properties(
     call: &Call<'_>,
-    place: &PathTarget<'_>,
+    target: &PathTarget<'_>,
     own: Option<&str>,
 ) -> Result<CallResult, Error> {
-    let Some(interface) = call.words.first() else {
+    let Some(interface) = call.arguments.first() else {
         return Err(Error::InvalidArgs(format!("{} needs the name of an interface", call.method)));
     };
     if own != Some(interface) && !is_standard(interface) {
         let text = format!("{} has no interface {interface}", call.path);
         return Err(Error::UnknownInterface(text));
     }
-    let mut values = match place {
+    let mut values = match target {
         PathTarget::Router(router) if own == Some(interface) => values(router),
         _ => HashMap::new(),
     };
-    let name = call.words.get(1).copied().unwrap_or_default();
+    let name = call.arguments.get(1).copied().unwrap_or_default();
     match (call.method, values.remove(name)) {
         ("GetAll", None) => Ok(CallResult::Values(values)),
         ("Get", Some(value)) => Ok(CallResult::Value(value)),
@@ -381,13 +387,13 @@ mod tests {
     const A: &str = "/org/keepalived/Vrrp1/net_1/Instance/bond_0_10/51/IPv4";
 
     #[test]
-    fn a_way_leads_from_the_root_to_every_object() {
+    fn introspection_reaches_every_object_from_the_root() {
         let mut objects = objects();
         objects.load(&snapshot(State::Backup));
         let (mut found, mut open) = (Vec::new(), vec!["/".to_owned()]);
         while let Some(path) = open.pop() {
             let call = Call { path: &path, method: "Introspect", ..Call::default() };
-            let Ok(CallResult::Text(text)) = objects.answer(&call) else { panic!("{path}") };
+            let Ok(CallResult::Text(text)) = objects.handle_call(&call) else { panic!("{path}") };
             let names = text.split("<node name=\"").skip(1).filter_map(|it| it.split('"').next());
             open.extend(names.map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
             if text.contains("org.keepalived") {
@@ -400,18 +406,18 @@ mod tests {
     }
 
     #[test]
-    fn every_change_is_told_once() {
+    fn every_change_is_reported_once() {
         let mut objects = objects();
         assert_eq!(objects.load(&snapshot(State::Backup)), [(A.to_owned(), State::Backup)]);
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
         // The snapshot already includes this event.
-        assert_eq!(objects.hear(&event("A", 7, State::Fault)), None);
+        assert_eq!(objects.handle_event(&event("A", 7, State::Fault)), None);
         assert_eq!(
-            objects.hear(&event("A", 8, State::Master)),
+            objects.handle_event(&event("A", 8, State::Master)),
             Some((A.to_owned(), State::Master))
         );
-        assert_eq!(objects.hear(&event("A", 9, State::Master)), None);
-        assert_eq!(objects.hear(&event("C", 9, State::Master)), None);
+        assert_eq!(objects.handle_event(&event("A", 9, State::Master)), None);
+        assert_eq!(objects.handle_event(&event("C", 9, State::Master)), None);
         let mut later = snapshot(State::Fault);
         later.instances[0].history.push(event("A", 10, State::Fault));
         assert_eq!(objects.load(&later), [(A.to_owned(), State::Fault)]);
@@ -422,23 +428,23 @@ mod tests {
     fn a_snapshot_does_not_undo_a_later_event() {
         let mut objects = objects();
         // A reload has added the instance.
-        assert_eq!(objects.hear(&event("A", 8, State::Backup)), None);
+        assert_eq!(objects.handle_event(&event("A", 8, State::Backup)), None);
         assert_eq!(objects.load(&snapshot(State::Init)), [(A.to_owned(), State::Backup)]);
-        assert!(objects.hear(&event("A", 9, State::Master)).is_some());
+        assert!(objects.handle_event(&event("A", 9, State::Master)).is_some());
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
         assert_eq!(objects.states()[0], (A.to_owned(), State::Master));
     }
 
     #[test]
-    fn a_state_does_not_stay_with_a_name() {
+    fn reassigned_name_does_not_keep_its_old_state() {
         let mut objects = objects();
-        objects.hear(&event("A", 6, State::Fault));
+        objects.handle_event(&event("A", 6, State::Fault));
         // A reload has given that name to another router, without its history.
         let mut renamed = snapshot(State::Master);
         renamed.instances[0].history.clear();
         assert_eq!(objects.load(&renamed), [(A.to_owned(), State::Master)]);
         let of_group = Record { kind: "group-transition".into(), ..event("A", 8, State::Fault) };
-        assert_eq!(objects.hear(&of_group), None);
+        assert_eq!(objects.handle_event(&of_group), None);
     }
 
     #[test]
@@ -446,7 +452,7 @@ mod tests {
         let mut objects = objects();
         objects.load(&snapshot(State::Master));
         let call = |path, interface, method| {
-            objects.answer(&Call { path, interface, method, words: Vec::new() })
+            objects.handle_call(&Call { path, interface, method, arguments: Vec::new() })
         };
         let announce = CallResult::Command(RouterRequest::Announce { instance: "A".into() });
         assert_eq!(call(A, Some(INSTANCE), "SendGarp"), Ok(announce));

@@ -25,7 +25,7 @@ use crate::{bus, follow};
 /// root would amount to full privileges.
 const USER: &str = "standfast";
 /// Time for the last signals.
-const FAREWELL: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the tasks of the role share.
 pub(crate) struct Service {
@@ -58,7 +58,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     });
     let frame = Frame::new(launch, channel, Arc::new(|| {}))?;
     configure(&service, &frame, &configuration)?;
-    give_up_privileges();
+    drop_privileges();
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build_local(LocalOptions::default())?;
     runtime.block_on(serve(frame, &service))
@@ -66,7 +66,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
 
 /// If our user does not exist, the role stays root without capabilities. Every bus policy for Keepalived lets root own
 /// the name.
-fn give_up_privileges() {
+fn drop_privileges() {
     let ids = sys::users::local_ids(USER);
     if let Some((uid, gid)) = ids
         && let Err(error) = sys::users::become_ids(Some(uid), Some(gid))
@@ -87,20 +87,20 @@ fn configure(service: &Service, frame: &Frame, configuration: &File) -> io::Resu
 }
 
 async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
-    let orders = Readiness::new(frame.channel())?;
+    let commands = Readiness::new(frame.channel())?;
     let signals = Readiness::new(frame.signals())?;
     // Report readiness without waiting for the bus.
     frame.send(&FromRole::Ready);
     tokio::task::spawn_local(begin(Rc::clone(service), frame.launch.generation));
     loop {
         tokio::select! {
-            ready = orders.readable() => ready?,
+            ready = commands.readable() => ready?,
             ready = signals.readable() => ready?,
         }
-        while let Some(order) = frame.next_command() {
-            match order {
+        while let Some(command) = frame.next_command() {
+            match command {
                 RoleCommand::Stop | RoleCommand::Orphaned => {
-                    let _ = timeout(FAREWELL, bus::end(service)).await;
+                    let _ = timeout(SHUTDOWN_TIMEOUT, bus::end(service)).await;
                     return Ok(());
                 }
                 RoleCommand::Reload { generation, configuration } => {
@@ -120,8 +120,8 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, with) in frame.answers.drain(..) {
-            service.link.answered(id, with);
+        for (id, response) in frame.answers.drain(..) {
+            service.link.answered(id, response);
         }
     }
 }

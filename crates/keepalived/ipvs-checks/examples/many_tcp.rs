@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let count: u64 = args.next().map_or(Ok(5_000), |text| text.parse())?;
     let seconds: u64 = args.next().map_or(Ok(20), |text| text.parse())?;
-    let apart: u64 = args.next().map_or(Ok(1), |text| text.parse())?;
+    let interval: u64 = args.next().map_or(Ok(1), |text| text.parse())?;
     // Use an external server so that its work is not measured.
     let server: Option<SocketAddr> = args.next().map(|text| text.parse()).transpose()?;
     let server = match server {
@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build_local(LocalOptions::default())?;
-    runtime.block_on(measure(server, count, seconds, apart))
+    runtime.block_on(measure(server, count, seconds, interval))
 }
 
 /// Accepts and closes, in another thread. The backlog is long, so that no connection waits for a
@@ -47,16 +47,16 @@ async fn measure(
     server: SocketAddr,
     count: u64,
     seconds: u64,
-    apart: u64,
+    interval: u64,
 ) -> Result<(), Box<dyn Error>> {
-    let (events, mut heard) = unbounded_channel();
+    let (events, mut receiver) = unbounded_channel();
     let checkers = Checkers::new(events, Environment::default());
-    let apart = Duration::from_secs(apart);
+    let interval = Duration::from_secs(interval);
     let schedule = Timing {
-        delay_loop: apart,
+        delay_loop: interval,
         retry: 1,
         delay_before_retry: Duration::from_secs(1),
-        warmup: apart,
+        warmup: interval,
         alpha: false,
         steps: 1,
         retry_when_down: true,
@@ -69,29 +69,29 @@ async fn measure(
         let check = Rc::new(Checker { kind, schedule, log_all_failures: false, block: 0 });
         checkers.start(CheckSpec { id, check, start: Start::Fresh });
     }
-    println!("{} bytes for each check that waits", (memory()? - memory_before) / count);
-    sleep(apart * 2).await;
-    let looks = || (0..count).filter_map(|id| checkers.status(CheckId(id))).map(|s| s.runs).sum();
-    let (began, cpu_before, looks_before): (_, _, u64) = (Instant::now(), cpu()?, looks());
+    println!("{} bytes per idle check", (memory()? - memory_before) / count);
+    sleep(interval * 2).await;
+    let probes = || (0..count).filter_map(|id| checkers.status(CheckId(id))).map(|s| s.runs).sum();
+    let (started, cpu_before, probes_before): (_, _, u64) = (Instant::now(), cpu()?, probes());
     sleep(Duration::from_secs(seconds)).await;
-    let (took, cpu_spent) = (began.elapsed().as_secs_f64(), cpu()? - cpu_before);
-    let rate = (looks() - looks_before) as f64 / took;
+    let (took, cpu_spent) = (started.elapsed().as_secs_f64(), cpu()? - cpu_before);
+    let rate = (probes() - probes_before) as f64 / took;
     // The delay is the measured interval minus the configured one.
-    let late = (count as f64 / rate - apart.as_secs_f64()) * 1_000.0;
+    let late = (count as f64 / rate - interval.as_secs_f64()) * 1_000.0;
     println!(
-        "{rate:.0} looks/s, CPU {:.1} %, a turn is {late:.1} ms late",
+        "{rate:.0} probes/s, CPU {:.1} %, each probe is {late:.1} ms late",
         cpu_spent / took * 100.0
     );
-    let mut troubles = 0;
-    while let Ok(event) = heard.try_recv() {
+    let mut unexpected = 0;
+    while let Ok(event) = receiver.try_recv() {
         if !matches!(event.change, standfast_ipvs_checks::Change::Up(_)) {
-            troubles += 1;
-            if troubles < 4 {
+            unexpected += 1;
+            if unexpected < 4 {
                 println!("{:?}", event.change);
             }
         }
     }
-    println!("{troubles} events other than the first success");
+    println!("{unexpected} events other than the first success");
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use probe::{Cause, Failure, Success};
 
 /// Converts the session's state to a check result.
-pub(crate) fn judge(session: &str, up: bool) -> Result<Success, Failure> {
+pub(crate) fn evaluate(session: &str, up: bool) -> Result<Success, Failure> {
     if up {
         Ok(Success::new("session up", Duration::ZERO))
     } else {

@@ -41,7 +41,7 @@ const MAX_STARTS_PER_TURN: usize = 16;
 /// several probes.
 const SLACK: Duration = Duration::from_millis(4);
 
-const SHARE: u32 = 500;
+const SLACK_DIVISOR: u32 = 500;
 
 /// After an interruption, no script starts for this long.
 const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
@@ -183,7 +183,7 @@ impl Checkers {
     /// The current result of a file check; `None` if no value of its file was reported yet.
     #[must_use]
     pub fn file_result(&self, check: &File) -> Option<Result<Success, Failure>> {
-        self.inner.borrow().files.get(&check.file).map(|value| file::judge(check, *value))
+        self.inner.borrow().files.get(&check.file).map(|value| file::evaluate(check, *value))
     }
 
     /// Forgets the values of files that are no longer tracked: they would be stale when the files come back.
@@ -307,7 +307,7 @@ impl Inner {
         if is_reported {
             self.apply_last_report(spec.id);
         } else {
-            self.slack = self.slack.min(delay / SHARE);
+            self.slack = self.slack.min(delay / SLACK_DIVISOR);
             self.enqueue(first, spec.id);
         }
     }
@@ -352,7 +352,7 @@ impl Inner {
                     self.due.remove(&(at, id));
                 }
                 running.end_probe();
-                running.schedule.put_off(until);
+                running.schedule.postpone(until);
                 self.due.extend(running.poll_timeout().map(|at| (at, id)));
             }
         }
@@ -496,11 +496,11 @@ impl Inner {
     }
 
     /// Applies reported values to the checks that depend on them.
-    fn apply_reported(&mut self, concerned: impl Fn(&CheckerKind) -> bool) {
+    fn apply_reported(&mut self, is_affected: impl Fn(&CheckerKind) -> bool) {
         let mut ids: Vec<CheckId> = self
             .checks
             .iter()
-            .filter(|(_, running)| concerned(&running.check.kind))
+            .filter(|(_, running)| is_affected(&running.check.kind))
             .map(|(id, _)| *id)
             .collect();
         ids.sort_unstable();
@@ -514,10 +514,10 @@ impl Inner {
         let Some(running) = self.checks.get_mut(&id) else { return };
         let result = match &running.check.kind {
             CheckerKind::File(check) => {
-                self.files.get(&check.file).map(|value| file::judge(check, *value))
+                self.files.get(&check.file).map(|value| file::evaluate(check, *value))
             }
             CheckerKind::Bfd(session) => {
-                self.sessions.get(session).map(|up| bfd::judge(session, *up))
+                self.sessions.get(session).map(|up| bfd::evaluate(session, *up))
             }
             _ => None,
         };
@@ -584,16 +584,16 @@ impl Running {
             }
         }
         let verdict = self.schedule.handle_result(result.is_ok(), now);
-        self.keep(result, verdict, now)
+        self.record(result, verdict, now)
     }
 
     /// Processes a reported value: there are no retries.
     fn take_reported(&mut self, result: Result<Success, Failure>, now: Instant) -> Option<Change> {
         let verdict = self.schedule.handle_reported(result.is_ok());
-        self.keep(result, verdict, now)
+        self.record(result, verdict, now)
     }
 
-    fn keep(
+    fn record(
         &mut self,
         result: Result<Success, Failure>,
         verdict: Verdict,

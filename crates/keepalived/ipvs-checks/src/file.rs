@@ -10,23 +10,17 @@ use probe::{Cause, Failure, Success, Weight};
 pub(crate) enum FileFailure {
     /// Any value but 0 is down (or 0 is, with `reverse`).
     #[error("value {value}, expected {}", if *.reverse { "not 0" } else { "0" })]
-    Value {
-        value: i64,
-        reverse: bool,
-    },
+    Value { value: i64, reverse: bool },
     /// Value times weight is at the lower limit.
     #[error("value {value} with weight {weight} forces a failure")]
-    Bottom {
-        value: i64,
-        weight: i32,
-    },
+    Bottom { value: i64, weight: i32 },
 }
 
 /// The server is down if value times weight is at or below this.
-const BOTTOM: i64 = -(i32::MAX as i64);
+const LOWER_LIMIT: i64 = -(i32::MAX as i64);
 
 /// Converts the file's value to a check result.
-pub(crate) fn judge(check: &File, value: i64) -> Result<Success, Failure> {
+pub(crate) fn evaluate(check: &File, value: i64) -> Result<Success, Failure> {
     let &File { weight, reverse, .. } = check;
     let failed =
         |failure: FileFailure| Err(Failure::local(Cause::answer(&failure), Duration::ZERO));
@@ -39,7 +33,7 @@ pub(crate) fn judge(check: &File, value: i64) -> Result<Success, Failure> {
     }
     let product = value.saturating_mul(i64::from(weight));
     let product = if reverse { product.saturating_neg() } else { product };
-    if product <= BOTTOM {
+    if product <= LOWER_LIMIT {
         return failed(FileFailure::Bottom { value, weight });
     }
     let contribution = product.min(i64::from(i32::MAX));
@@ -50,9 +44,9 @@ pub(crate) fn judge(check: &File, value: i64) -> Result<Success, Failure> {
 mod tests {
     use super::*;
 
-    fn judged(weight: i32, reverse: bool, value: i64) -> String {
+    fn outcome(weight: i32, reverse: bool, value: i64) -> String {
         let check = File { file: "f".into(), weight, reverse };
-        match judge(&check, value) {
+        match evaluate(&check, value) {
             Ok(success) => match success.weight {
                 None => "up".to_owned(),
                 Some(Weight::Add(add)) => format!("up {add:+}"),
@@ -64,30 +58,30 @@ mod tests {
 
     #[test]
     fn without_weight_anything_but_zero_is_down() {
-        assert_eq!(judged(0, false, 0), "up");
-        assert_eq!(judged(0, false, 3), "down: value 3, expected 0");
-        assert_eq!(judged(0, true, 3), "up");
-        assert_eq!(judged(0, true, 0), "down: value 0, expected not 0");
+        assert_eq!(outcome(0, false, 0), "up");
+        assert_eq!(outcome(0, false, 3), "down: value 3, expected 0");
+        assert_eq!(outcome(0, true, 3), "up");
+        assert_eq!(outcome(0, true, 0), "down: value 0, expected not 0");
     }
 
     #[test]
     fn the_value_is_multiplied_and_added() {
-        assert_eq!(judged(2, false, 3), "up +6");
-        assert_eq!(judged(2, true, 3), "up -6");
-        assert_eq!(judged(-2, false, 3), "up -6");
-        assert_eq!(judged(2, false, 0), "up");
+        assert_eq!(outcome(2, false, 3), "up +6");
+        assert_eq!(outcome(2, true, 3), "up -6");
+        assert_eq!(outcome(-2, false, 3), "up -6");
+        assert_eq!(outcome(2, false, 0), "up");
     }
 
     #[test]
     fn products_stay_in_their_range() {
-        assert_eq!(judged(i32::MAX, false, i64::MAX), "up +2147483647");
-        assert_eq!(judged(1, false, -2_147_483_646), "up -2147483646");
+        assert_eq!(outcome(i32::MAX, false, i64::MAX), "up +2147483647");
+        assert_eq!(outcome(1, false, -2_147_483_646), "up -2147483646");
         assert_eq!(
-            judged(1, false, -2_147_483_647),
+            outcome(1, false, -2_147_483_647),
             "down: value -2147483647 with weight 1 forces a failure"
         );
-        assert!(judged(i32::MAX, false, i64::MIN).starts_with("down"));
-        assert!(judged(i32::MIN, false, i64::MAX).starts_with("down"));
-        assert_eq!(judged(1, true, i64::MIN), "up +2147483647");
+        assert!(outcome(i32::MAX, false, i64::MIN).starts_with("down"));
+        assert!(outcome(i32::MIN, false, i64::MAX).starts_with("down"));
+        assert_eq!(outcome(1, true, i64::MIN), "up +2147483647");
     }
 }

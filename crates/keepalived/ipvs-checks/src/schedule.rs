@@ -113,11 +113,11 @@ impl Schedule {
     }
 
     /// A probe has ended. Ignored while suspended.
-    pub fn handle_result(&mut self, fine: bool, now: Instant) -> Verdict {
-        let Phase::Probing(began) = self.phase else { return Verdict::Same };
-        let (verdict, delay) = if fine { self.success() } else { self.failure() };
+    pub fn handle_result(&mut self, is_success: bool, now: Instant) -> Verdict {
+        let Phase::Probing(started) = self.phase else { return Verdict::Same };
+        let (verdict, delay) = if is_success { self.success() } else { self.failure() };
         let spent = if self.settings.from_start {
-            now.saturating_duration_since(began)
+            now.saturating_duration_since(started)
         } else {
             Duration::ZERO
         };
@@ -128,9 +128,9 @@ impl Schedule {
     }
 
     /// A value was reported for a check without probes: there are no retries.
-    pub fn handle_reported(&mut self, fine: bool) -> Verdict {
-        let state = if fine { State::Up } else { State::Down };
-        match (std::mem::replace(&mut self.state, state) == state, fine) {
+    pub fn handle_reported(&mut self, is_success: bool) -> Verdict {
+        let state = if is_success { State::Up } else { State::Down };
+        match (std::mem::replace(&mut self.state, state) == state, is_success) {
             (true, _) => Verdict::Same,
             (false, true) => Verdict::Up,
             (false, false) => Verdict::Down { retries: 0 },
@@ -145,7 +145,7 @@ impl Schedule {
     }
 
     /// No probe starts before `until`. The result of a running one is ignored.
-    pub fn put_off(&mut self, until: Instant) {
+    pub fn postpone(&mut self, until: Instant) {
         self.phase = match self.phase {
             Phase::Waiting(at) => Phase::Waiting(at.max(until)),
             Phase::Probing(_) => Phase::Waiting(until),
@@ -189,13 +189,13 @@ impl Schedule {
         let Timing { retry, delay_loop, delay_before_retry, retry_when_down, .. } = self.settings;
         self.passed = 0;
         let before = self.state;
-        let forgiven = match before {
+        let is_retried = match before {
             // No success yet.
             State::Unknown => false,
             State::Up => self.failures < retry,
             State::Down => retry_when_down && self.failures < retry,
         };
-        if forgiven {
+        if is_retried {
             self.failures += 1;
             let number = self.failures;
             let verdict =
@@ -208,9 +208,9 @@ impl Schedule {
         (verdict, delay_loop)
     }
 
-    fn wait_within(&mut self, most: Duration, spread: f64, now: Instant) {
+    fn wait_within(&mut self, max: Duration, spread: f64, now: Instant) {
         let share = if spread.is_finite() { spread.clamp(0.0, 1.0) } else { 0.0 };
-        self.wait(most.min(YEAR).mul_f64(share), now);
+        self.wait(max.min(YEAR).mul_f64(share), now);
     }
 
     fn wait(&mut self, delay: Duration, now: Instant) {
@@ -220,6 +220,6 @@ impl Schedule {
 
 /// Adds a delay, at least 1 ms (to avoid a busy loop) and at most a year (to avoid overflow).
 fn after(now: Instant, delay: Duration) -> Instant {
-    const LEAST: Duration = Duration::from_millis(1);
-    now + delay.clamp(LEAST, YEAR)
+    const MIN_DELAY: Duration = Duration::from_millis(1);
+    now + delay.clamp(MIN_DELAY, YEAR)
 }

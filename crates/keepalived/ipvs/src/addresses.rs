@@ -16,7 +16,7 @@ pub(crate) type Change = (IpAddr, bool);
 /// The addresses of the network namespace.
 pub(crate) struct Addresses {
     monitor: Monitor,
-    here: Copies,
+    local: Copies,
 }
 
 /// Interface and prefix length of each copy of an address. A reload that changes the prefix of a virtual address adds
@@ -32,14 +32,14 @@ impl Addresses {
     pub(crate) fn watch(buffer: ReceiveBuffer) -> Result<(Self, Vec<Change>), KernelError> {
         // Open the monitor first, so that changes during the dump are not lost.
         let monitor = Monitor::with(Groups::ADDRESSES, buffer)?;
-        let mut addresses = Self { monitor, here: Copies::default() };
+        let mut addresses = Self { monitor, local: Copies::default() };
         let changes = addresses.read()?;
         Ok((addresses, changes))
     }
 
     /// Stops watching, and returns all addresses as removed, because their removal would no longer be reported.
     pub(crate) fn end(mut self) -> Vec<Change> {
-        self.here.replace(&[])
+        self.local.replace(&[])
     }
 
     /// The netlink monitor, to poll.
@@ -53,8 +53,8 @@ impl Addresses {
         for _ in 0..MAX_PER_TURN {
             match self.monitor.next() {
                 None => break,
-                Some(MonitorEvent::AddressAdded(it)) => changes.extend(self.here.add(&it)),
-                Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.here.remove(&it)),
+                Some(MonitorEvent::AddressAdded(it)) => changes.extend(self.local.add(&it)),
+                Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.local.remove(&it)),
                 Some(MonitorEvent::Overrun) => match self.read() {
                     Ok(others) => changes.extend(others),
                     Err(error) => log::warn!("cannot read the local addresses: {error}"),
@@ -66,7 +66,7 @@ impl Addresses {
     }
 
     fn read(&mut self) -> Result<Vec<Change>, KernelError> {
-        Ok(self.here.replace(&Netlink::open()?.addresses()?))
+        Ok(self.local.replace(&Netlink::open()?.addresses()?))
     }
 }
 

@@ -30,16 +30,16 @@ use crate::decode::{Configuration, read};
 use crate::dns::{self, Names, Source};
 use crate::ipvs::{self, IpvsAccess, Opener};
 use crate::kernel::Kernel;
+use crate::maintenance::Maintenance;
 use crate::marking::MarkingRules;
 use crate::overrides;
 use crate::report::StatusRequests;
 use crate::scripts::Scripts;
 use crate::store::Store;
-use crate::upkeep::Upkeep;
 
 /// Initial and maximum backoff between attempts to watch this host's addresses.
-const FIRST_WATCH: Duration = Duration::from_secs(1);
-const LONGEST_WATCH: Duration = Duration::from_secs(30);
+const INITIAL_WATCH_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_WATCH_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Replaceable parts, for tests.
 #[derive(Default)]
@@ -74,11 +74,11 @@ pub(crate) struct Balancer {
     pub(crate) ipvs: IpvsAccess,
     pub(crate) kernel: Kernel,
     pub(crate) marking: MarkingRules,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) maintenance: Maintenance,
     pub(crate) status_requests: StatusRequests,
     pub(crate) store: Store,
     /// The first attempt to open IPVS has ended, and the core runs.
-    pub(crate) begun: bool,
+    pub(crate) started: bool,
     /// The supervisor has closed the channel.
     pub(crate) orphaned: bool,
     /// The supervisor waits for the end of the check scripts.
@@ -117,12 +117,12 @@ impl Balancer {
     fn new(replacements: Replacements, inherited: Inherited) -> Result<Self, StartError> {
         let Inherited { launch, configuration, channel, store } = inherited;
         let mut scripts = Scripts::default();
-        let (store, found) = Store::open(store).map_err(failed("state store"))?;
-        let marks = found.kept.marks.iter().cloned().collect();
+        let (store, previous) = Store::open(store).map_err(failed("state store"))?;
+        let marks = previous.kept.marks.iter().cloned().collect();
         let Configuration { global, plan, worker, notices } =
             read(&configuration, None, &marks, &mut scripts).map_err(StartError::Configuration)?;
         let (overrides, list) =
-            overrides::Source::open(&launch, &found, &plan, global.router_id.as_deref());
+            overrides::Source::open(&launch, &previous, &plan, global.router_id.as_deref());
         drop_capabilities(&global);
         let wake = Arc::new(Notify::new());
         let waker = Arc::clone(&wake);
@@ -133,21 +133,21 @@ impl Balancer {
             wake,
             configuration,
             notices,
-            core: Core::new(plan, &found.services, &list, now()),
+            core: Core::new(plan, &previous.services, &list, now()),
             overrides,
             scripts,
             checks: Checks::new(global.random_seed.map(u64::from)),
             files: worker.files.clone(),
             names: Names::new(replacements.names.unwrap_or_else(dns::system)),
             addresses: None,
-            addresses_retry: Retry::new(FIRST_WATCH, LONGEST_WATCH),
+            addresses_retry: Retry::new(INITIAL_WATCH_BACKOFF, MAX_WATCH_BACKOFF),
             ipvs: IpvsAccess::new(replacements.ipvs.unwrap_or_else(|| opener(&global))),
-            kernel: Kernel::new(found.kept.held()),
+            kernel: Kernel::new(previous.kept.held()),
             marking: MarkingRules::default(),
-            upkeep: Upkeep::new(),
+            maintenance: Maintenance::new(),
             status_requests: StatusRequests::default(),
             store,
-            begun: false,
+            started: false,
             orphaned: false,
             ends_checks: false,
             stopped: false,
@@ -156,21 +156,22 @@ impl Balancer {
         let webhooks = WebhookConfig::of(&balancer.global.webhooks);
         balancer.frame.start_journal(balancer.global.router_id.as_deref(), webhooks);
         if balancer.frame.launch.release {
-            if balancer.owes_stop() {
+            if balancer.has_missed_stop_notifications() {
                 let WorkerConfig { channels, limits, .. } = worker;
                 let config = WorkerConfig { channels, limits, ..WorkerConfig::default() };
-                let made = &balancer.store.kept().fifos;
+                let created_fifos = &balancer.store.kept().fifos;
                 // The table is cleared even without the worker.
-                if let Err(error) = balancer.frame.start_worker(config, KnownTrackers::new(), made)
+                if let Err(error) =
+                    balancer.frame.start_worker(config, KnownTrackers::new(), created_fifos)
                 {
                     log::error!("{error}");
                 }
             }
             return Ok(balancer);
         }
-        balancer.frame.backlog = found.backlog;
-        let made = &balancer.store.kept().fifos;
-        balancer.frame.start_worker(worker, KnownTrackers::new(), made)?;
+        balancer.frame.backlog = previous.backlog;
+        let created_fifos = &balancer.store.kept().fifos;
+        balancer.frame.start_worker(worker, KnownTrackers::new(), created_fifos)?;
         balancer.frame.set_up_mail(MailConfig::of(&balancer.global), true);
         balancer.frame.listen();
         for notice in &balancer.notices {
@@ -219,7 +220,7 @@ impl Balancer {
             self.frame.end_threads();
             return Ok(());
         }
-        let orders = Readiness::new(self.frame.channel())?;
+        let commands = Readiness::new(self.frame.channel())?;
         let signals = Readiness::new(self.frame.signals())?;
         let (mut addresses, mut marking) = (None, None);
         self.open_ipvs(true);
@@ -257,13 +258,13 @@ impl Balancer {
             let deadline = self.poll_timeout();
             let scripts_ended = self.checks.checkers.scripts_ended();
             tokio::select! {
-                ready = orders.readable(), if !self.orphaned => {
+                ready = commands.readable(), if !self.orphaned => {
                     ready?;
-                    self.handle_orders();
+                    self.handle_commands();
                 }
                 ready = signals.readable() => {
                     ready?;
-                    self.handle_orders();
+                    self.handle_commands();
                 }
                 ready = addresses_change => {
                     ready?;
@@ -284,12 +285,12 @@ impl Balancer {
                     self.core.handle(answer, now());
                     self.apply_files();
                     // Servers that left the name may have connections.
-                    self.count_again();
+                    self.schedule_count();
                 }
                 () = wake.notified() => self.handle_threads(),
                 () = until(deadline) => {}
             }
-            self.timers();
+            self.handle_timeouts();
         }
         self.finish().await;
         self.store.put_backlog(&mut self.frame.backlog);
@@ -297,9 +298,9 @@ impl Balancer {
     }
 
     /// The first attempt to open IPVS has ended: checks and scripts start.
-    pub(crate) fn begin(&mut self) {
-        self.begun = true;
-        self.upkeep.count_at = Some(now().mono);
+    pub(crate) fn start(&mut self) {
+        self.started = true;
+        self.maintenance.count_at = Some(now().mono);
         self.carry_out();
         self.frame.ready();
         // Reading the configuration took much more memory than running it.
@@ -314,7 +315,7 @@ impl Balancer {
             self.core.poll_timeout(),
             self.ipvs.retry.at(),
             self.addresses_retry.at(),
-            self.upkeep.poll_timeout(),
+            self.maintenance.poll_timeout(),
             self.status_requests.poll_timeout(),
         ]
         .into_iter()
@@ -322,18 +323,18 @@ impl Balancer {
         .min()
     }
 
-    fn timers(&mut self) {
+    fn handle_timeouts(&mut self) {
         let now = now();
         if self.core.poll_timeout().is_some_and(|at| at <= now.mono) {
             self.core.handle_timeout(now);
         }
         if self.ipvs.retry.take_due(now.mono) {
-            self.open_ipvs(self.ipvs.loads_again());
+            self.open_ipvs(self.ipvs.should_load_module());
         }
         if self.addresses_retry.take_due(now.mono) {
             self.watch_addresses();
         }
-        self.keep_table();
+        self.maintain_table();
         self.continue_status();
     }
 }
@@ -362,19 +363,19 @@ pub(crate) struct Retry {
     at: Option<Duration>,
     pause: Duration,
     first: Duration,
-    longest: Duration,
+    max: Duration,
 }
 
 impl Retry {
     /// Creates it with no attempt scheduled.
-    pub(crate) fn new(first: Duration, longest: Duration) -> Self {
-        Self { at: None, pause: first, first, longest }
+    pub(crate) fn new(first: Duration, max: Duration) -> Self {
+        Self { at: None, pause: first, first, max }
     }
 
     /// Schedules the next attempt.
     pub(crate) fn schedule(&mut self) {
         self.at = Some(now().mono + self.pause);
-        self.pause = self.pause.saturating_mul(2).min(self.longest);
+        self.pause = self.pause.saturating_mul(2).min(self.max);
     }
 
     /// Cancels the next attempt, but keeps the backoff.
@@ -388,8 +389,8 @@ impl Retry {
     }
 
     /// Whether the pause has reached its maximum.
-    pub(crate) fn is_slowest(&self) -> bool {
-        self.pause == self.longest
+    pub(crate) fn is_at_max(&self) -> bool {
+        self.pause == self.max
     }
 
     /// When the next attempt is due.

@@ -30,23 +30,23 @@ impl Checks {
     /// Starts a check; returns its result if it cannot run.
     pub(crate) fn start(
         &mut self,
-        order: CheckRequest,
+        request: CheckRequest,
         script: Option<&ScriptCommand>,
     ) -> Option<Input> {
-        let check = order.check.checker.of_server(order.server, script);
-        let Some(check) = check.filter(|_| !order.check.lacks_script()) else {
+        let check = request.check.checker.of_server(request.server, script);
+        let Some(check) = check.filter(|_| !request.check.lacks_script()) else {
             let reason = "it cannot be started".to_owned();
-            return Some(Input::Check { id: order.id, result: CheckResult::Unable { reason } });
+            return Some(Input::Check { id: request.id, result: CheckResult::Unable { reason } });
         };
-        let start = match order.resumed {
+        let start = match request.resumed {
             Some(up) => Start::Resumed { up },
             None => Start::Fresh,
         };
-        self.checkers.start(CheckSpec { id: order.id, check: Rc::new(check), start });
-        if order.suspended {
-            self.checkers.suspend(order.id);
+        self.checkers.start(CheckSpec { id: request.id, check: Rc::new(check), start });
+        if request.suspended {
+            self.checkers.suspend(request.id);
         }
-        self.running.insert(order.id, order);
+        self.running.insert(request.id, request);
         None
     }
 
@@ -70,9 +70,9 @@ impl Checks {
 
     /// Converts an event to an input of the core; `None` if it is only logged.
     pub(crate) fn result(&self, event: ipvs_checks::Event) -> Option<Input> {
-        let order = self.running.get(&event.id)?;
-        let of = format_args!("{} VS {}", order.server, order.service);
-        let keyword = order.check.keyword();
+        let request = self.running.get(&event.id)?;
+        let subject = format_args!("{} VS {}", request.server, request.service);
+        let keyword = request.check.keyword();
         let result = match event.change {
             Change::Up(success) | Change::Weight(success) => {
                 CheckResult::Up { weight: success.weight, detail: success.to_string() }
@@ -82,19 +82,19 @@ impl Checks {
             }
             Change::Down { failure, .. } => CheckResult::Down {
                 has_response: matches!(failure.cause, Cause::Answer(_))
-                    && !order.check.checker.kind.is_reported(),
+                    && !request.check.checker.kind.is_reported(),
                 failure: failure.to_string(),
             },
-            Change::Attempt { number, of: most, failure } => {
-                if order.check.checker.log_all_failures {
+            Change::Attempt { number, of: retries, failure } => {
+                if request.check.checker.log_all_failures {
                     log::info!(
-                        "{keyword} on service {of} failed, retry {number} of {most}: {failure}"
+                        "{keyword} on service {subject} failed, retry {number} of {retries}: {failure}"
                     );
                 }
                 return None;
             }
             Change::LocalFailure(failure) => {
-                log::warn!("{keyword} on service {of} cannot run: {failure}");
+                log::warn!("{keyword} on service {subject} cannot run: {failure}");
                 failure.cause.is_lasting().then_some(CheckResult::Skipped)?
             }
         };

@@ -22,13 +22,13 @@
 mod desired;
 mod engine;
 mod event;
+mod fingerprint;
 mod io;
 mod key;
 mod marks;
 mod matching;
 mod overrides;
 mod plan;
-mod question;
 mod quorum;
 mod reload;
 mod resolved;
@@ -46,7 +46,7 @@ pub use key::{RsKey, VsKey};
 pub use marks::{MarkNumbers, Marking};
 pub use overrides::SideEffects;
 pub use plan::{
-    CheckPlan, MOST_SERVICES, MOST_WEIGHT, Plan, Planner, RsPlan, RsSettings, ScriptId, SorryPlan,
+    CheckPlan, MAX_SERVICES, MAX_WEIGHT, Plan, Planner, RsPlan, RsSettings, ScriptId, SorryPlan,
     VsPlan,
 };
 pub use probe::Weight;

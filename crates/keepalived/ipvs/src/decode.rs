@@ -59,8 +59,8 @@ fn fill<S: FnMut(&Command) -> Option<ScriptId>>(
     mut earlier: Option<CurrentServers<'_>>,
 ) -> Result<(), String> {
     planner.reserve(passed.virtual_servers.len());
-    for (place, encoded) in passed.virtual_servers.iter().enumerate() {
-        match earlier.as_mut().and_then(|earlier| earlier.same(place, encoded)) {
+    for (index, encoded) in passed.virtual_servers.iter().enumerate() {
+        match earlier.as_mut().and_then(|earlier| earlier.same(index, encoded)) {
             Some(plan) => planner.keep(plan),
             None => planner.add(encoded.decode().map_err(|error| error.to_string())?),
         }
@@ -73,7 +73,7 @@ struct CurrentServers<'a> {
     servers: Vec<EncodedServer<'a>>,
     plans: Vec<&'a Arc<VsPlan>>,
     /// Their indexes; built when one has moved.
-    places: Option<HashMap<EncodedServer<'a>, usize>>,
+    indexes: Option<HashMap<EncodedServer<'a>, usize>>,
 }
 
 impl<'a> CurrentServers<'a> {
@@ -82,20 +82,20 @@ impl<'a> CurrentServers<'a> {
     fn of(bytes: &'a [u8], core: &'a Core, new: &Passed<'_>) -> Option<Self> {
         let old = Passed::open(bytes).ok().filter(|old| old.head == new.head)?;
         let plans: Vec<_> = core.plans().collect();
-        let (servers, places) = (old.virtual_servers, None);
-        (servers.len() == plans.len()).then_some(Self { servers, plans, places })
+        let (servers, indexes) = (old.virtual_servers, None);
+        (servers.len() == plans.len()).then_some(Self { servers, plans, indexes })
     }
 
     /// Returns the plan of an equal virtual server.
-    fn same(&mut self, place: usize, encoded: &EncodedServer<'_>) -> Option<Arc<VsPlan>> {
-        let found = if self.servers.get(place) == Some(encoded) {
-            place
+    fn same(&mut self, index: usize, encoded: &EncodedServer<'_>) -> Option<Arc<VsPlan>> {
+        let found = if self.servers.get(index) == Some(encoded) {
+            index
         } else {
             let all = || self.servers.iter().enumerate().map(|(at, it)| (*it, at)).collect();
-            *self.places.get_or_insert_with(all).get(encoded)?
+            *self.indexes.get_or_insert_with(all).get(encoded)?
         };
         let plan = self.plans.get(found)?;
-        plan.lasting.then(|| Arc::clone(plan))
+        plan.is_reusable.then(|| Arc::clone(plan))
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_change_is_kept_wherever_it_moved() {
+    fn unchanged_virtual_servers_are_reused_even_if_moved() {
         let [a, b, c] = [1, 2, 3].map(|port| virtual_server(port, ""));
         let changed = virtual_server(2, "lb_algo rr");
         assert_eq!(kept(&format!("{a}{b}{c}"), &format!("{a}{b}{c}")), [1, 2, 3]);
@@ -154,7 +154,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn one_reload_after_another_keeps_the_right_ones(
+        fn consecutive_reloads_give_the_same_plan_as_a_fresh_decode(
             files in prop::collection::vec(
                 (Just((1..=6).collect::<Vec<u16>>()).prop_shuffle(), 0..=6_usize, any::<u8>()),
                 2..8,
@@ -171,14 +171,14 @@ mod tests {
                     })
                     .collect();
                 let next = passed(&text);
-                let anew = read(&next, None, &MarkNumbers::new(), &mut scripts).unwrap().plan;
+                let fresh = read(&next, None, &MarkNumbers::new(), &mut scripts).unwrap().plan;
                 let core = match running {
-                    None => Core::new(anew, &[], &[], Now::default()),
+                    None => Core::new(fresh, &[], &[], Now::default()),
                     Some((file, mut core)) => {
                         let before = Some((&file, &core));
                         let kept = read(&next, before, &MarkNumbers::new(), &mut scripts);
                         let kept = kept.unwrap().plan;
-                        prop_assert_eq!(&kept, &anew);
+                        prop_assert_eq!(&kept, &fresh);
                         core.handle(Input::Reload(Box::new(kept)), Now::default());
                         core
                     }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_looked_at_again_and_a_group_is_counted_again() {
+    fn plans_with_scripts_or_groups_are_not_reused() {
         let script = virtual_server(1, "quorum_up /nowhere/script");
         let group = "virtual_server_group web {\n 198.51.100.1 80\n}\nvirtual_server group web {\n \
                      protocol TCP\n real_server 203.0.113.1 80 {\n }\n}\n";
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_when_all_of_it_may_mean_something_else() {
+    fn nothing_is_reused_when_global_settings_change() {
         let a = virtual_server(1, "");
         let other = format!("global_defs {{\n rs_init_notifies\n}}\n{a}");
         assert_eq!(kept(&a, &other), [0; 0]);

@@ -28,23 +28,23 @@ pub use self::scope::Scoped;
 use crate::core::{Answer, Input, Lookup};
 
 /// Minimum interval between two lookups of a name, whatever its TTL.
-const SOONEST: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval: names in `/etc/hosts` have no TTL.
-const LATEST: Duration = Duration::from_secs(3600);
+const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 /// Retry interval after the first failure.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
 /// Maximum retry interval.
-const RETRY_LAST: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a lookup with all retries and all targets of an SRV record.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// SRV targets without an answer by then have failed; the others still count.
 const TARGETS_TIMEOUT: Duration = Duration::from_secs(29);
 /// How long to wait for a name server before the next one is queried too.
-const HEAD_START: Duration = Duration::from_secs(2);
+const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of addresses; more are a mistake or an attack.
-const MOST_ANSWERS: usize = 512;
+const MAX_ANSWERS: usize = 512;
 /// Maximum number of SRV targets that are looked up at the same time.
-const TARGETS_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_TARGETS: usize = 8;
 
 /// Returns the name servers; called for each lookup.
 pub type Source = Rc<dyn Fn() -> Result<NameServers, NetError>>;
@@ -74,13 +74,13 @@ pub(crate) struct Names {
     answers: UnboundedReceiver<Input>,
     running: HashMap<Lookup, AbortHandle>,
     /// Interrupts the pauses between lookups.
-    again: watch::Sender<()>,
+    refresh: watch::Sender<()>,
 }
 
 impl Names {
     pub(crate) fn new(source: Source) -> Self {
         let (sender, answers) = unbounded_channel();
-        Self { source, sender, answers, running: HashMap::new(), again: watch::Sender::new(()) }
+        Self { source, sender, answers, running: HashMap::new(), refresh: watch::Sender::new(()) }
     }
 
     /// Waits for the next answer or failure.
@@ -94,8 +94,9 @@ impl Names {
     /// Starts looking a name up, now and repeatedly. Needs a `LocalRuntime`. `known`: what an earlier process found.
     pub(crate) fn start(&mut self, lookup: Lookup, known: &[Answer]) {
         let known = known.iter().map(|answer| (*answer, None)).collect();
-        let (source, again) = (Rc::clone(&self.source), self.again.subscribe());
-        let task = follow(lookup.clone(), known, source, self.sender.clone(), again);
+        let (source, refresh) = (Rc::clone(&self.source), self.refresh.subscribe());
+        let task =
+            resolve_periodically(lookup.clone(), known, source, self.sender.clone(), refresh);
         let handle = tokio::task::spawn_local(task).abort_handle();
         if let Some(before) = self.running.insert(lookup, handle) {
             before.abort();
@@ -103,8 +104,8 @@ impl Names {
     }
 
     /// Looks all names up again soon, whatever their time to live.
-    pub(crate) fn ask_again(&self) {
-        self.again.send_replace(());
+    pub(crate) fn refresh_all(&self) {
+        self.refresh.send_replace(());
     }
 
     /// Stops looking up a name.
@@ -133,54 +134,54 @@ struct Found {
     failure: Option<(Name, LookupError)>,
 }
 
-async fn follow(
+async fn resolve_periodically(
     lookup: Lookup,
     mut known: Servers,
     source: Source,
     answers: UnboundedSender<Input>,
-    mut again: watch::Receiver<()>,
+    mut refresh: watch::Receiver<()>,
 ) {
     let mut failures = 0;
     loop {
         let hosts = system_hosts();
-        let asked =
-            tokio::time::timeout(LOOKUP_TIMEOUT, ask(&lookup, &known, hosts, &source)).await;
+        let resolving =
+            tokio::time::timeout(LOOKUP_TIMEOUT, resolve(&lookup, &known, hosts, &source)).await;
         let lookup = lookup.clone();
-        let (answer, pause) = match asked.unwrap_or(Err(LookupError::TooSlow)) {
+        let (answer, pause) = match resolving.unwrap_or(Err(LookupError::TooSlow)) {
             Ok(Found { servers, until, failure }) => {
-                let mut live = until.saturating_duration_since(Instant::now());
-                if let Some((target, why)) = failure {
+                let mut ttl = until.saturating_duration_since(Instant::now());
+                if let Some((target, error)) = failure {
                     if failures == 0 || known != servers {
-                        log::warn!("No address for {target} of {}: {why}", lookup.name);
+                        log::warn!("No address for {target} of {}: {error}", lookup.name);
                     }
                     failures += 1;
-                    live = live.min(retry_after(failures));
+                    ttl = ttl.min(retry_after(failures));
                 } else {
                     failures = 0;
                 }
                 known = servers;
                 let answers = known.iter().map(|(answer, _)| *answer).collect();
-                (Input::Resolved { lookup, answers }, live.clamp(SOONEST, LATEST))
+                (Input::Resolved { lookup, answers }, ttl.clamp(MIN_INTERVAL, MAX_INTERVAL))
             }
-            Err(trouble) => {
+            Err(error) => {
                 failures += 1;
-                let reason = trouble.to_string();
+                let reason = error.to_string();
                 (Input::LookupFailed { lookup, reason }, retry_after(failures))
             }
         };
         if answers.send(answer).is_err() {
             return;
         }
-        tokio::time::sleep(SOONEST).await;
+        tokio::time::sleep(MIN_INTERVAL).await;
         // Both the timeout and a refresh request start the next lookup.
-        let _ = tokio::time::timeout(pause.saturating_sub(SOONEST), again.changed()).await;
+        let _ = tokio::time::timeout(pause.saturating_sub(MIN_INTERVAL), refresh.changed()).await;
     }
 }
 
 /// 5, 10, 20, 40, 60, 60, … seconds.
 fn retry_after(failures: u32) -> Duration {
     let doubled = RETRY_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(8));
-    doubled.min(RETRY_LAST)
+    doubled.min(RETRY_MAX)
 }
 
 /// Why a lookup failed.
@@ -196,7 +197,7 @@ enum LookupError {
     OnlyDenied,
     #[error("the SRV record states that the service is not available")]
     NotOffered,
-    #[error("{0} records exceed the limit of {MOST_ANSWERS}")]
+    #[error("{0} records exceed the limit of {MAX_ANSWERS}")]
     TooMany(usize),
     #[error("{0}")]
     Resolver(String),
@@ -214,7 +215,7 @@ impl From<NetError> for LookupError {
     }
 }
 
-async fn ask(
+async fn resolve(
     lookup: &Lookup,
     known: &Servers,
     hosts: Hosts,
@@ -226,19 +227,19 @@ async fn ask(
     let listed = listed(&hosts, &name, lookup);
     if !listed.is_empty() {
         let servers = listed.into_iter().map(|answer| (answer, None)).collect();
-        return Ok(Found { servers, until: Instant::now() + LATEST, failure: None });
+        return Ok(Found { servers, until: Instant::now() + MAX_INTERVAL, failure: None });
     }
     let servers = source()?;
-    let question = |n: usize| {
-        let servers = servers.beginning_with(n);
+    let query_server = |n: usize| {
+        let servers = servers.starting_at(n);
         let (name, lookup, known) = (name.clone(), lookup.clone(), known.clone());
-        async move { ask_first(&servers, &name, &lookup, &known, deadline).await }
+        async move { query_first(&servers, &name, &lookup, &known, deadline).await }
     };
-    in_order(servers.resolvers.len(), question).await
+    in_order(servers.resolvers.len(), query_server).await
 }
 
 /// Queries the name servers in order: later ones are often public, with other addresses for a name, or none.
-async fn in_order<T, F>(servers: usize, question: impl Fn(usize) -> F) -> Result<T, LookupError>
+async fn in_order<T, F>(servers: usize, query_server: impl Fn(usize) -> F) -> Result<T, LookupError>
 where
     T: 'static,
     F: Future<Output = Result<T, LookupError>> + 'static,
@@ -248,9 +249,9 @@ where
     let mut failure = LookupError::TooSlow;
     loop {
         if let Some(n) = waiting.next() {
-            running.spawn_local(question(n));
+            running.spawn_local(query_server(n));
         }
-        let Ok(ended) = tokio::time::timeout(HEAD_START, running.join_next()).await else {
+        let Ok(ended) = tokio::time::timeout(FALLBACK_DELAY, running.join_next()).await else {
             continue;
         };
         let Some(Ok(result)) = ended else { return Err(failure) };
@@ -268,7 +269,7 @@ where
 
 /// Queries the first name server, and falls back to the others where it fails. `deadline` is for the targets of SRV
 /// records.
-async fn ask_first(
+async fn query_first(
     servers: &NameServers,
     name: &Name,
     lookup: &Lookup,
@@ -295,7 +296,7 @@ async fn ask_first(
     match (all.answers.len(), all.until) {
         (0, _) | (_, None) if all.no_name => Err(LookupError::NoName),
         (0, _) | (_, None) => Err(LookupError::None("address")),
-        (many, _) if many > MOST_ANSWERS => Err(LookupError::TooMany(many)),
+        (many, _) if many > MAX_ANSWERS => Err(LookupError::TooMany(many)),
         (_, Some(until)) => Ok(Found { servers: all.answers, until, failure }),
     }
 }
@@ -335,19 +336,19 @@ impl Collected {
         self.answers.extend(kept.cloned());
     }
 
-    fn note(&mut self, lookup: &lookup::Lookup) {
+    fn update_expiry(&mut self, lookup: &lookup::Lookup) {
         let until = lookup.valid_until();
         self.until = Some(self.until.map_or(until, |before| before.min(until)));
     }
 
     /// An answer without records is valid; all other errors are failures.
-    fn sort_out(
+    fn classify(
         &mut self,
         result: Result<lookup::Lookup, NetError>,
     ) -> Result<Option<lookup::Lookup>, LookupError> {
         match result {
             Ok(lookup) => {
-                self.note(&lookup);
+                self.update_expiry(&lookup);
                 Ok(Some(lookup))
             }
             Err(NetError::Dns(DnsError::NoRecordsFound(none)))
@@ -373,7 +374,7 @@ async fn services(
     all: &mut Collected,
 ) -> Result<Vec<SRV>, LookupError> {
     let answer = servers.records(&parse(&lookup.name)?, RecordType::SRV).await;
-    let Some(found) = all.sort_out(answer)? else {
+    let Some(found) = all.classify(answer)? else {
         return Err(if all.no_name {
             LookupError::NoName
         } else {
@@ -399,7 +400,7 @@ async fn services(
 /// Truncates the records. They are sorted first, because name servers vary their order.
 fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
     services.arrange_by(|a, b| (&a.target, a.port).cmp(&(&b.target, b.port)));
-    services.truncate(MOST_ANSWERS);
+    services.truncate(MAX_ANSWERS);
     services
 }
 
@@ -415,11 +416,11 @@ async fn targets(
     let mut running = JoinSet::new();
     let mut failed = BTreeMap::new();
     loop {
-        for service in waiting.by_ref().take(TARGETS_AT_ONCE - running.len()) {
+        for service in waiting.by_ref().take(MAX_CONCURRENT_TARGETS - running.len()) {
             let name = service.target.clone();
-            let asked = target_in_order(servers.clone(), service, lookup.clone());
-            let asked = tokio::time::timeout_at(deadline.into(), asked);
-            running.spawn_local(async move { (name, asked.await) });
+            let resolving = target_in_order(servers.clone(), service, lookup.clone());
+            let resolving = tokio::time::timeout_at(deadline.into(), resolving);
+            running.spawn_local(async move { (name, resolving.await) });
         }
         let Some(Ok((name, result))) = running.join_next().await else { return failed };
         match result.unwrap_or(Err(LookupError::TooSlow)) {
@@ -438,17 +439,17 @@ async fn target_in_order(
     service: SRV,
     lookup: Lookup,
 ) -> Result<Collected, LookupError> {
-    let question = |n: usize| {
-        let asked = target(servers.beginning_with(n), service.clone(), lookup.clone());
+    let query_server = |n: usize| {
+        let resolving = target(servers.starting_at(n), service.clone(), lookup.clone());
         async move {
-            match asked.await {
+            match resolving.await {
                 // Treat this as a failure, which removes no server: a public name server knows no internal names.
                 Ok(found) if n > 0 && found.answers.is_empty() => Err(LookupError::OnlyDenied),
                 result => result,
             }
         }
     };
-    in_order(servers.resolvers.len(), question).await
+    in_order(servers.resolvers.len(), query_server).await
 }
 
 /// The servers of one SRV record.
@@ -478,11 +479,11 @@ async fn addresses(
     let mut found = Vec::new();
     if lookup.ipv4 {
         let answer = servers.records(name, RecordType::A).await;
-        found.extend(all.sort_out(answer)?);
+        found.extend(all.classify(answer)?);
     }
     if lookup.ipv6 {
         let answer = servers.records(name, RecordType::AAAA).await;
-        found.extend(all.sort_out(answer)?);
+        found.extend(all.classify(answer)?);
     }
     Ok(usable(&found).collect())
 }
@@ -504,7 +505,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_srv_records_count_in_any_order() {
+    fn srv_truncation_is_independent_of_record_order() {
         let record = |at: usize| SRV::new(1, 1, 80, parse(&format!("h{at}.example.")).unwrap());
         assert_eq!(limited((0..256).map(record).collect()).len(), 256);
         let backwards = limited((0..600).rev().map(record).collect());
@@ -512,12 +513,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_in_the_file_of_hosts_needs_no_name_server() {
+    async fn name_in_hosts_file_needs_no_name_server() {
         let mut hosts = Hosts::default();
         hosts.read_hosts_conf(&b"203.0.113.5 web1\n"[..]).unwrap();
         let source: Source = Rc::new(|| Err(std::io::Error::other("no name server").into()));
         let lookup = Lookup { name: "web1".to_owned(), ipv4: true, ipv6: true };
-        let found = ask(&lookup, &Servers::new(), hosts, &source).await.unwrap();
+        let found = resolve(&lookup, &Servers::new(), hosts, &source).await.unwrap();
         assert_eq!(
             found.servers,
             Servers::from([(Answer::address([203, 0, 113, 5].into()), None)])

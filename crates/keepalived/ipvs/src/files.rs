@@ -36,8 +36,8 @@ impl Balancer {
 
     /// Waits until the worker has read the files of new checks, and applies them.
     pub(crate) fn await_files(&mut self) {
-        let begun = Instant::now();
-        while self.file_results().any(|(_, it)| it.is_none()) && begun.elapsed() < READ_LIMIT {
+        let started = Instant::now();
+        while self.file_results().any(|(_, it)| it.is_none()) && started.elapsed() < READ_LIMIT {
             std::thread::sleep(READ_PAUSE);
             self.take_file_values();
         }
@@ -54,15 +54,15 @@ impl Balancer {
 
     /// Each new `FILE_CHECK`, with its result if its file has been read.
     fn file_results(&self) -> impl Iterator<Item = (CheckId, Option<CheckResult>)> {
-        self.core.new_checks().filter_map(move |order| {
-            let CheckerKind::File(file) = &order.check.checker.kind else { return None };
+        self.core.new_checks().filter_map(move |request| {
+            let CheckerKind::File(file) = &request.check.checker.kind else { return None };
             let result = self.checks.checkers.file_result(file).map(|result| match result {
                 Ok(it) => CheckResult::Up { weight: it.weight, detail: it.to_string() },
                 Err(failure) => {
                     CheckResult::Down { failure: failure.to_string(), has_response: false }
                 }
             });
-            Some((order.id, result))
+            Some((request.id, result))
         })
     }
 }

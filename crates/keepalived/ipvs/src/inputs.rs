@@ -16,12 +16,12 @@ const MAX_PER_TURN: usize = 4096;
 impl Balancer {
     // ---- commands ---------------------------------------------------------------------------
 
-    pub(crate) fn handle_orders(&mut self) {
-        while let Some(order) = self.frame.next_command() {
-            match order {
+    pub(crate) fn handle_commands(&mut self) {
+        while let Some(command) = self.frame.next_command() {
+            match command {
                 RoleCommand::Stop => self.stop(),
                 RoleCommand::Reload { generation, configuration } => {
-                    let outcome = self.take_over(generation, configuration);
+                    let outcome = self.reload(generation, configuration);
                     self.frame.reloaded(generation, outcome);
                 }
                 RoleCommand::ReloadRefused => {}
@@ -81,14 +81,14 @@ impl Balancer {
                     Reply::Records(self.history(subject.as_deref()))
                 }
                 ClientRequest::Common(_) => {
-                    self.answer_all(call.answer);
+                    self.reply_with_full_status(call.answer);
                     continue;
                 }
                 ClientRequest::Own(ServerRequest::Servers { virtual_server }) => {
                     match virtual_server.as_deref().filter(|text| *text != ALL) {
                         Some(text) => self.servers(text),
                         None => {
-                            self.answer_all(call.answer);
+                            self.reply_with_full_status(call.answer);
                             continue;
                         }
                     }

@@ -100,8 +100,8 @@ impl IpvsAccess {
 
     /// Whether an automatic attempt loads the module. The first few do, because no other program may load it and a busy
     /// machine recovers.
-    pub(crate) fn loads_again(&self) -> bool {
-        !self.was_open && !self.retry.is_slowest()
+    pub(crate) fn should_load_module(&self) -> bool {
+        !self.was_open && !self.retry.is_at_max()
     }
 
     /// Waits for the end of an attempt.
@@ -141,7 +141,7 @@ impl Balancer {
         self.ipvs.opening = false;
         let requested = std::mem::take(&mut self.ipvs.requested);
         self.frame.send(&FromRole::Session { name: IPVS.to_owned(), up: opened.is_ok() });
-        let answer = match opened {
+        let reply = match opened {
             Ok(ipvs) => {
                 if self.ipvs.problem.take().is_some() {
                     self.frame.note(
@@ -184,10 +184,10 @@ impl Balancer {
         };
         for client in self.ipvs.waiting.drain(..) {
             // The client may have disconnected.
-            let _ = client.try_send(answer.clone());
+            let _ = client.try_send(reply.clone());
         }
-        if !self.begun {
-            self.begin();
+        if !self.started {
+            self.start();
         }
     }
 
@@ -196,17 +196,17 @@ impl Balancer {
         let first = !std::mem::replace(&mut self.ipvs.was_open, true);
         if first && !self.store.resumed && self.global.lvs.flush && self.may_flush() {
             let outcome = self.kernel.flush();
-            self.tell_outcome(outcome);
+            self.report_outcome(outcome);
         }
         self.set_timeouts();
-        let outcome = self.kernel.bring_all(self.core.desired());
+        let outcome = self.kernel.sync_all(self.core.desired());
         // The whole table has been updated.
         let _ = self.core.take_changes();
         self.set_marks();
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
         self.set_daemons(false);
         if self.kernel.is_open() {
-            self.upkeep.begin();
+            self.maintenance.begin();
             self.ipvs.retry.reset();
         }
     }
@@ -221,7 +221,7 @@ impl Balancer {
         let text = format!("IPVS: cannot read the table: {error}");
         self.frame.note(Severity::Error, None, "ipvs-lost", text, None);
         self.kernel.close();
-        self.upkeep.end();
+        self.maintenance.end();
         self.ipvs.since = stamp();
         self.ipvs.problem = Some(Unavailable {
             problem: error.to_string(),

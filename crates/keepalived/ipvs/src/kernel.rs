@@ -22,21 +22,21 @@ mod global_settings;
 mod messages;
 
 pub(crate) use messages::role_word;
-use messages::{described, more_requests, told, why};
+use messages::{describe_drifts, describe_failure, explain, more_requests};
 
 /// Minimum number of services whose destinations are read per comparison; for large tables it is a
 /// fraction, so that all are read within a minute.
-const LEAST_SHARE: usize = 256;
-const SHARES: usize = 5;
+const MIN_BATCH: usize = 256;
+const BATCHES: usize = 5;
 /// Maximum time for reading at once, so that checks are not delayed.
 const COMPARE_TIME: Duration = Duration::from_millis(20);
 /// Number of services that are updated at a time, to limit memory: the requests of ten thousand
 /// services would take megabytes.
-const PART: usize = 128;
+const UPDATE_CHUNK: usize = 128;
 /// Maximum number of immediate retries if others change the table at the same time.
 const ATTEMPTS: usize = 3;
 /// Maximum number of problems that are logged individually; the rest is counted.
-const REPORTED: usize = 16;
+const MAX_REPORTED: usize = 16;
 
 /// The result of an update.
 #[derive(Debug, Default)]
@@ -65,7 +65,7 @@ impl Outcome {
     }
 
     fn refuse(&mut self, text: String) {
-        if self.refused.len() < REPORTED {
+        if self.refused.len() < MAX_REPORTED {
             self.refused.push(text);
         } else {
             self.refused_more += 1;
@@ -106,7 +106,7 @@ pub(crate) struct Kernel {
     /// The kernel's last refusals, by service.
     refusals: BTreeMap<ServiceKey, Vec<String>>,
     /// Netlink responses were lost, or another program changed the table concurrently: it must be read again.
-    unsure: bool,
+    needs_reread: bool,
     global_settings: global_settings::GlobalSettings,
     repaired: u64,
 }
@@ -122,7 +122,7 @@ impl Kernel {
     }
 
     /// Whether we have services in the kernel.
-    pub(crate) fn holds_something(&self) -> bool {
+    pub(crate) fn has_services(&self) -> bool {
         self.held.services().len() > 0
     }
 
@@ -140,7 +140,7 @@ impl Kernel {
     pub(crate) fn open(&mut self, ipvs: BoxedIpvs) {
         self.ipvs = Some(ipvs);
         self.refusals.clear();
-        self.unsure = false;
+        self.needs_reread = false;
         self.global_settings = global_settings::GlobalSettings::default();
         self.mirror = Table::new();
         self.unchecked.clear();
@@ -149,12 +149,12 @@ impl Kernel {
 
     /// `lvs_flush`: removes all services, including those of others.
     pub(crate) fn flush(&mut self) -> Outcome {
-        self.ask(Request::Flush)
+        self.apply_one(Request::Flush)
     }
 
     /// Reads our part of the table and brings it to the desired state: at the start, after reopening, and after a lost
     /// response.
-    pub(crate) fn bring_all(&mut self, desired: &Table) -> Outcome {
+    pub(crate) fn sync_all(&mut self, desired: &Table) -> Outcome {
         let mut outcome = Outcome::default();
         for _ in 0..ATTEMPTS {
             let Some(ipvs) = &mut self.ipvs else { return outcome };
@@ -171,14 +171,14 @@ impl Kernel {
             let (wanted, unwanted): (Vec<ServiceKey>, Vec<ServiceKey>) =
                 keys.into_iter().partition(|key| desired.get(key).is_some());
             let mut uncertain = false;
-            for part in wanted.chunks(PART).chain(unwanted.chunks(PART)) {
+            for part in wanted.chunks(UPDATE_CHUNK).chain(unwanted.chunks(UPDATE_CHUNK)) {
                 let plan =
                     plan_for(part, &self.mirror, &self.held, desired, UnknownDestinations::Keep);
-                let (done, again) = self.carry_out(plan, part);
+                let (done, again) = self.execute(plan, part);
                 outcome.absorb(done);
                 uncertain |= again;
             }
-            self.unsure = uncertain;
+            self.needs_reread = uncertain;
             if !uncertain {
                 break;
             }
@@ -187,7 +187,11 @@ impl Kernel {
     }
 
     /// Brings some services to the desired state.
-    pub(crate) fn bring(&mut self, keys: &BTreeSet<ServiceKey>, desired: &Table) -> Outcome {
+    pub(crate) fn sync_services(
+        &mut self,
+        keys: &BTreeSet<ServiceKey>,
+        desired: &Table,
+    ) -> Outcome {
         if self.ipvs.is_none() {
             return Outcome::default();
         }
@@ -206,7 +210,7 @@ impl Kernel {
         }
         let list: Vec<ServiceKey> = keys.iter().copied().collect();
         let plan = plan_for(keys, &self.mirror, &self.held, desired, UnknownDestinations::Keep);
-        let (done, mut uncertain) = self.carry_out(plan, &list);
+        let (done, mut uncertain) = self.execute(plan, &list);
         outcome.absorb(done);
         for _ in 0..ATTEMPTS {
             if !uncertain || outcome.lost.is_some() {
@@ -214,26 +218,26 @@ impl Kernel {
             }
             outcome.absorb(self.read(keys));
             let plan = plan_for(keys, &self.mirror, &self.held, desired, UnknownDestinations::Keep);
-            let (done, again) = self.carry_out(plan, &list);
+            let (done, again) = self.execute(plan, &list);
             outcome.absorb(done);
             uncertain = again;
         }
-        self.unsure |= uncertain;
+        self.needs_reread |= uncertain;
         outcome
     }
 
     /// Whether refused requests are pending.
     pub(crate) fn has_refused(&self) -> bool {
         let refused = !self.refusals.is_empty() || !self.global_settings.refused.is_empty();
-        self.is_open() && (self.unsure || refused)
+        self.is_open() && (self.needs_reread || refused)
     }
 
     /// Retries refused requests.
     pub(crate) fn retry_refused(&mut self, desired: &Table) -> Outcome {
-        let mut outcome = if self.unsure {
-            self.bring_all(desired)
+        let mut outcome = if self.needs_reread {
+            self.sync_all(desired)
         } else {
-            self.bring(&self.refusals.keys().copied().collect(), desired)
+            self.sync_services(&self.refusals.keys().copied().collect(), desired)
         };
         if outcome.lost.is_none() {
             outcome.absorb(self.apply_global_settings(true));
@@ -247,7 +251,7 @@ impl Kernel {
     pub(crate) fn check_drift(&mut self, desired: &Table) -> Outcome {
         let mut outcome = Outcome::default();
         if self.unchecked.is_empty() {
-            self.unchecked = self.share();
+            self.unchecked = self.next_batch();
             outcome = self.compare(&BTreeSet::new(), desired);
             outcome.absorb(self.apply_global_settings(true));
         }
@@ -274,7 +278,7 @@ impl Kernel {
     /// destinations differ.
     fn continue_drift_check(&mut self, desired: &Table) -> Outcome {
         let Some(ipvs) = &mut self.ipvs else { return Outcome::default() };
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut suspects = BTreeSet::new();
         while let Some(key) = self.unchecked.pop() {
             let Some(ours) = self.mirror.share(&key) else { continue };
@@ -301,7 +305,7 @@ impl Kernel {
                 }
                 Err(error) => return Outcome { lost: Some(error), ..Outcome::default() },
             }
-            if begun.elapsed() > COMPARE_TIME {
+            if started.elapsed() > COMPARE_TIME {
                 break;
             }
         }
@@ -312,19 +316,19 @@ impl Kernel {
     /// reverts changes by others.
     fn compare(&mut self, keys: &BTreeSet<ServiceKey>, desired: &Table) -> Outcome {
         let mut outcome = Outcome::default();
-        let found = match self.found() {
+        let found = match self.read_services() {
             Ok(found) => found,
             Err(error) => return Outcome { lost: Some(error), ..outcome },
         };
         let Some(ipvs) = &mut self.ipvs else { return outcome };
         // The two sides of the comparison: these services, and those that were removed or whose
         // settings changed.
-        let (mut set, mut there) = (Table::new(), Table::new());
-        let mut looked = BTreeSet::new();
+        let (mut expected, mut actual) = (Table::new(), Table::new());
+        let mut compared = BTreeSet::new();
         for key in keys {
-            looked.insert(*key);
+            compared.insert(*key);
             let Some(service) = found.get(key) else { continue };
-            let entry = there.insert(*key, service.clone());
+            let entry = actual.insert(*key, service.clone());
             match ipvs.destinations(key) {
                 Ok(states) => {
                     for state in states {
@@ -337,55 +341,56 @@ impl Kernel {
         for (key, _) in self.held.services() {
             let Some(ours) = self.mirror.share(key) else { continue };
             let changed = found.get(key) != Some(&ours.service);
-            if !changed && !looked.contains(key) {
+            if !changed && !compared.contains(key) {
                 continue;
             }
-            set.put(*key, Arc::clone(ours));
-            if let (false, Some(service)) = (looked.contains(key), found.get(key)) {
+            expected.put(*key, Arc::clone(ours));
+            if let (false, Some(service)) = (compared.contains(key), found.get(key)) {
                 // Its destinations are compared later.
-                there.put(*key, Arc::clone(ours));
-                there.insert(*key, service.clone());
+                actual.put(*key, Arc::clone(ours));
+                actual.insert(*key, service.clone());
             }
-            looked.insert(*key);
+            compared.insert(*key);
         }
-        let drifts = drift(&set, &there, &self.held);
+        let drifts = drift(&expected, &actual, &self.held);
         for key in drifts.iter().map(Drift::service) {
             self.mirror.remove(key);
-            if let Some(entry) = there.share(key) {
+            if let Some(entry) = actual.share(key) {
                 self.mirror.put(*key, Arc::clone(entry));
             }
         }
-        let looked: Vec<ServiceKey> = looked.into_iter().collect();
-        let plan = plan_for(&looked, &self.mirror, &self.held, desired, UnknownDestinations::Keep);
-        let (done, uncertain) = self.carry_out(plan, &looked);
+        let compared: Vec<ServiceKey> = compared.into_iter().collect();
+        let plan =
+            plan_for(&compared, &self.mirror, &self.held, desired, UnknownDestinations::Keep);
+        let (done, uncertain) = self.execute(plan, &compared);
         outcome.absorb(done);
-        self.unsure |= uncertain;
+        self.needs_reread |= uncertain;
         if !drifts.is_empty() {
             self.repaired += drifts.len() as u64;
-            outcome.repaired = told(&drifts);
+            outcome.repaired = describe_drifts(&drifts);
         }
         outcome
     }
 
     /// Our services in the kernel.
-    fn found(&mut self) -> Result<BTreeMap<ServiceKey, Service>, KernelError> {
+    fn read_services(&mut self) -> Result<BTreeMap<ServiceKey, Service>, KernelError> {
         let Some(ipvs) = &mut self.ipvs else { return Ok(BTreeMap::new()) };
         let keys: BTreeSet<ServiceKey> = self.held.services().map(|(key, _)| *key).collect();
         Ok(ipvs.services_of(&keys)?.into_iter().map(|state| (state.key, state.service)).collect())
     }
 
     /// The services whose destinations this comparison reads, in reverse order.
-    fn share(&mut self) -> Vec<ServiceKey> {
+    fn next_batch(&mut self) -> Vec<ServiceKey> {
         let all: Vec<ServiceKey> = self.held.services().map(|(key, _)| *key).collect();
-        let many = all.len().div_ceil(SHARES).max(LEAST_SHARE).min(all.len());
+        let count = all.len().div_ceil(BATCHES).max(MIN_BATCH).min(all.len());
         let start = match self.next {
             Some(next) => all.partition_point(|key| *key < next),
             None => 0,
         };
-        self.next = all.get((start + many) % all.len().max(1)).copied();
-        let mut share: Vec<_> = all.iter().cycle().skip(start).take(many).copied().collect();
-        share.reverse();
-        share
+        self.next = all.get((start + count) % all.len().max(1)).copied();
+        let mut batch: Vec<_> = all.iter().cycle().skip(start).take(count).copied().collect();
+        batch.reverse();
+        batch
     }
 
     /// The destinations of a service, with their connection counts.
@@ -400,7 +405,7 @@ impl Kernel {
     }
 
     /// Starts reading the counters of some services; missing ones are left out.
-    pub(crate) fn survey(&mut self, keys: &BTreeSet<ServiceKey>) -> CounterReader {
+    pub(crate) fn counter_reader(&mut self, keys: &BTreeSet<ServiceKey>) -> CounterReader {
         let services = self.ipvs.as_mut().and_then(|ipvs| ipvs.services_of(keys).ok());
         CounterReader { left: services.unwrap_or_default(), counted: Vec::new() }
     }
@@ -409,18 +414,18 @@ impl Kernel {
     /// complete.
     pub(crate) fn continue_counting(
         &mut self,
-        survey: &mut CounterReader,
+        counter_reader: &mut CounterReader,
         wait: Option<Duration>,
     ) -> bool {
-        let begun = Instant::now();
-        while let (Some(ipvs), Some(state)) = (&mut self.ipvs, survey.left.pop()) {
+        let started = Instant::now();
+        while let (Some(ipvs), Some(state)) = (&mut self.ipvs, counter_reader.left.pop()) {
             let destinations = ipvs.destinations(&state.key).unwrap_or_default();
-            survey.counted.push((state, destinations));
-            if wait.is_some_and(|wait| begun.elapsed() > wait) {
+            counter_reader.counted.push((state, destinations));
+            if wait.is_some_and(|wait| started.elapsed() > wait) {
                 break;
             }
         }
-        survey.left.is_empty() || self.ipvs.is_none()
+        counter_reader.left.is_empty() || self.ipvs.is_none()
     }
 
     /// The last known state of our part of the table.
@@ -441,12 +446,12 @@ impl Kernel {
     /// The refused requests: the first ones, and the number of the others.
     pub(crate) fn refusals(&self) -> Vec<String> {
         let mut all = self.global_settings.refused.iter().chain(self.refusals.values().flatten());
-        let mut told: Vec<String> = all.by_ref().take(REPORTED).cloned().collect();
-        told.extend(more_requests(all.count()));
-        if self.unsure {
-            told.push("netlink responses were lost; reading the table again".to_owned());
+        let mut texts: Vec<String> = all.by_ref().take(MAX_REPORTED).cloned().collect();
+        texts.extend(more_requests(all.count()));
+        if self.needs_reread {
+            texts.push("netlink responses were lost; reading the table again".to_owned());
         }
-        told
+        texts
     }
 
     /// Closes the IPVS handle.
@@ -473,23 +478,23 @@ impl Kernel {
     }
 
     /// Executes a plan for these services. Returns whether the mirror may be wrong.
-    fn carry_out(&mut self, plan: netlink::ipvs::Plan, keys: &[ServiceKey]) -> (Outcome, bool) {
+    fn execute(&mut self, plan: netlink::ipvs::Plan, keys: &[ServiceKey]) -> (Outcome, bool) {
         let mut outcome = Outcome { adopted: plan.adopted.clone(), ..Outcome::default() };
         let Some(ipvs) = &mut self.ipvs else { return (outcome, false) };
         let results = if plan.is_empty() { Vec::new() } else { ipvs.apply(&plan.requests) };
         let reshaped =
             |request: &Request| matches!(request, Request::NewService(..) | Request::DelService(_));
         self.unsaved |= !plan.adopted.is_empty() || plan.requests.iter().any(reshaped);
-        let many = self.held.services().len();
+        let count = self.held.services().len();
         let settled = self.held.settle(plan, &results, &mut self.mirror);
-        self.unsaved |= many != self.held.services().len();
+        self.unsaved |= count != self.held.services().len();
         let before: BTreeMap<_, _> =
             keys.iter().filter_map(|key| self.refusals.remove_entry(key)).collect();
         for (request, error) in &settled.failures {
             let Some(key) = request.service() else { continue };
-            let text = format!("{}: {}", described(request), why(request, error));
+            let text = format!("{}: {}", describe_failure(request), explain(request, error));
             // Errors are reported only once.
-            if !before.get(key).is_some_and(|told| told.contains(&text)) {
+            if !before.get(key).is_some_and(|texts| texts.contains(&text)) {
                 outcome.refuse(text.clone());
             }
             self.refusals.entry(*key).or_default().push(text);
@@ -497,9 +502,9 @@ impl Kernel {
         (outcome, settled.uncertain)
     }
 
-    fn ask(&mut self, request: Request) -> Outcome {
+    fn apply_one(&mut self, request: Request) -> Outcome {
         let Some(ipvs) = &mut self.ipvs else { return Outcome::default() };
-        let what = described(&request);
+        let what = describe_failure(&request);
         match ipvs.apply(&[request]).pop() {
             Some(Err(error)) => refusal(format!("{what}: {error}")),
             _ => Outcome::default(),

@@ -16,9 +16,9 @@
 //! | applying the core's outputs | `outputs` |
 //! | reload, shutdown | `reload` |
 //! | the stored overrides of operators | `overrides` |
-//! | cleanup when no balancer process is running | `leftovers` |
+//! | cleanup when no balancer process is running | `cleanup` |
 //! | whether the kernel has IPVS | `ipvs` |
-//! | our part of its table, and its periodic check | `kernel`, `upkeep` |
+//! | our part of its table, and its periodic check | `kernel`, `maintenance` |
 //! | packets that nftables marks for fwmark services | `marking` |
 //! | the running health checks, and their tracked files | `checks`, `files` |
 //! | the configuration from the supervisor | `decode` |
@@ -30,6 +30,7 @@
 mod addresses;
 mod balancer;
 mod checks;
+mod cleanup;
 pub mod core;
 mod decode;
 mod dns;
@@ -37,7 +38,7 @@ mod files;
 mod inputs;
 mod ipvs;
 mod kernel;
-mod leftovers;
+mod maintenance;
 mod marking;
 mod outputs;
 mod overrides;
@@ -46,9 +47,8 @@ mod reload;
 mod report;
 mod scripts;
 mod store;
-mod upkeep;
 
 pub use balancer::{Replacements, run, run_with};
+pub use cleanup::take_away;
 pub use dns::{NameServers, Scoped, Source};
 pub use ipvs::{BoxedIpvs, Opener, Unavailable};
-pub use leftovers::take_away;

@@ -18,7 +18,7 @@ pub(crate) struct MarkingRules {
     /// Reports changes by others.
     watch: Option<Watch>,
     /// The last error, so that it is logged once.
-    complaint: Option<String>,
+    last_error: Option<String>,
 }
 
 impl MarkingRules {
@@ -28,8 +28,8 @@ impl MarkingRules {
     }
 
     /// The last error, for `status`.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.complaint.clone()
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.last_error.clone()
     }
 
     /// Whether another program has removed our rules.
@@ -87,14 +87,14 @@ impl Balancer {
         let plans = self.core.plans().filter_map(|plan| plan.marking.as_deref());
         let mut wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
         let services = self.core.plans().flat_map(|plan| &plan.services);
-        spare_ports(&mut wanted, services.map(|(key, _)| key));
-        self.tell_marking(|rules, global| rules.set(&wanted, global));
+        exempt_ports(&mut wanted, services.map(|(key, _)| key));
+        self.update_marking(|rules, global| rules.set(&wanted, global));
     }
 
     /// Removes all rules, also those of an earlier process.
     pub(crate) fn clear_marks(&mut self) {
         if self.global.firewall.ipvs_table.is_some() {
-            self.tell_marking(|rules, global| {
+            self.update_marking(|rules, global| {
                 remove_rules(global)?;
                 *rules = MarkingRules::default();
                 Ok(())
@@ -111,20 +111,23 @@ impl Balancer {
         }
     }
 
-    fn tell_marking(&mut self, change: impl FnOnce(&mut MarkingRules, &Global) -> io::Result<()>) {
-        let complaint = change(&mut self.marking, &self.global).err().map(|error| {
+    fn update_marking(
+        &mut self,
+        change: impl FnOnce(&mut MarkingRules, &Global) -> io::Result<()>,
+    ) {
+        let failure = change(&mut self.marking, &self.global).err().map(|error| {
             format!("nftables_ipvs: cannot update the rules that mark packets for groups: {error}")
         });
-        if let Some(text) = complaint.as_ref().filter(|_| self.marking.complaint != complaint) {
+        if let Some(text) = failure.as_ref().filter(|_| self.marking.last_error != failure) {
             self.frame.note(Severity::Error, None, "kernel-refused", text.clone(), None);
         }
-        self.marking.complaint = complaint;
+        self.marking.last_error = failure;
     }
 }
 
 /// A service with a port takes precedence over one for all ports of its address. But IPVS matches the mark first, so
 /// packets for that port must stay unmarked.
-fn spare_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
+fn exempt_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
     let (portless, others): (Vec<Marked>, Vec<Marked>) =
         marks.packets.iter().partition(|it| it.port.is_none());
     if portless.is_empty() {
@@ -151,12 +154,12 @@ pub(crate) fn remove_rules(global: &Global) -> io::Result<()> {
 }
 
 fn wanted_options(global: &Global) -> NftablesOptions {
-    let told = &global.firewall;
+    let firewall = &global.firewall;
     let default = NftablesOptions::default();
     NftablesOptions {
-        table: told.ipvs_table.clone().unwrap_or_default(),
-        priority: told.ipvs_priority.unwrap_or(default.priority),
-        counters: told.counters,
+        table: firewall.ipvs_table.clone().unwrap_or_default(),
+        priority: firewall.ipvs_priority.unwrap_or(default.priority),
+        counters: firewall.counters,
     }
 }
 

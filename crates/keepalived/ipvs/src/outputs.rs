@@ -10,16 +10,16 @@ use crate::core::{Event, EventKind, Input, Notice, Output};
 impl Balancer {
     /// Carries out all outputs and saves the state.
     pub(crate) fn carry_out(&mut self) {
-        if !self.begun {
+        if !self.started {
             // The table is updated before the first script or check runs.
             return;
         }
         while let Some(output) = self.core.poll_output() {
             match output {
                 Output::Kernel => self.apply_changes(),
-                Output::StartCheck(order) => {
-                    let script = order.check.script.and_then(|id| self.scripts.get(id));
-                    if let Some(failure) = self.checks.start(order, script) {
+                Output::StartCheck(request) => {
+                    let script = request.check.script.and_then(|id| self.scripts.get(id));
+                    if let Some(failure) = self.checks.start(request, script) {
                         self.core.handle(failure, now());
                     }
                 }
@@ -31,17 +31,17 @@ impl Balancer {
                     self.names.start(lookup, known);
                 }
                 Output::StopLookup(lookup) => self.names.stop(&lookup),
-                Output::Event(event) => self.tell(&event),
+                Output::Event(event) => self.publish(&event),
                 Output::Stopped => self.stopped = true,
             }
         }
-        self.tell_strays();
-        self.keep();
+        self.report_strays();
+        self.save_state();
         self.schedule_retry();
     }
 
     /// Whether an earlier process has ended without the notifications of a stop (`omega`).
-    pub(crate) fn owes_stop(&self) -> bool {
+    pub(crate) fn has_missed_stop_notifications(&self) -> bool {
         self.store.resumed
             && !self.store.kept().told_stop
             && !self.frame.launch.options.keep_services
@@ -49,8 +49,8 @@ impl Balancer {
     }
 
     /// Sends them if this process stops before its core has started: `quorum_down` must undo what `quorum_up` did.
-    pub(crate) fn tell_owed_stop(&mut self) {
-        if self.begun || !self.owes_stop() {
+    pub(crate) fn send_missed_stop_notifications(&mut self) {
+        if self.started || !self.has_missed_stop_notifications() {
             return;
         }
         // Discard the outputs of the start, which does not happen.
@@ -58,13 +58,13 @@ impl Balancer {
         self.core.handle(Input::Stop { keep: false }, now());
         while let Some(output) = self.core.poll_output() {
             if let Output::Event(event) = output {
-                self.tell(&event);
+                self.publish(&event);
             }
         }
     }
 
     /// Sends an event to the log, records, clients, scripts, FIFOs and mail.
-    fn tell(&mut self, event: &Event) {
+    fn publish(&mut self, event: &Event) {
         let record = event.record();
         log_record(&record);
         self.frame.add_record_under(&event.service_label, record);
@@ -83,12 +83,12 @@ impl Balancer {
         let script = notice.script.and_then(|id| self.scripts.get(id));
         if script.is_some() || notice.fifo {
             let subject = notice.subject.clone();
-            let mut told =
+            let mut notification =
                 Notification::of_server(subject, notice.up, script.cloned(), notice.fifo);
             if removed {
-                told.happening = StateChange::Removed;
+                notification.happening = StateChange::Removed;
             }
-            self.frame.notify(told);
+            self.frame.notify(notification);
         }
         if let Some(mail) = &notice.mail {
             self.frame.mail(Mail::new(mail.subject.clone(), mail.body.clone()));
@@ -96,7 +96,7 @@ impl Balancer {
     }
 
     /// Saves changed state for the next process.
-    fn keep(&mut self) {
+    fn save_state(&mut self) {
         self.store.put_backlog(&mut self.frame.backlog);
         let count = self.core.count();
         let generation = self.frame.launch.generation;

@@ -13,7 +13,7 @@ use crate::core::{Plan, SavedService, SideEffects, VsPlan};
 use crate::store::PreviousData;
 
 /// Maximum number of names in a message.
-const SHOWN: usize = 4;
+const MAX_NAMES: usize = 4;
 
 /// Where the overrides come from.
 pub(crate) struct Source {
@@ -69,7 +69,7 @@ impl Balancer {
         };
         let effects = self.core.set_overrides(&list, now());
         self.carry_out();
-        self.upkeep.count_at = Some(now().mono);
+        self.maintenance.count_at = Some(now().mono);
         Reply::Done(effect_on_clients(&effects.draining).to_owned() + &lost_quorums(&effects))
     }
 
@@ -78,9 +78,9 @@ impl Balancer {
         let (kernel, mut known) = (&mut self.kernel, BTreeMap::new());
         let has_ipvs = kernel.is_open();
         let counts = with_connections && has_ipvs;
-        let mut states = self.core.states(target, |places| {
+        let mut states = self.core.states(target, |destinations| {
             let mut sum = Connections::default();
-            for (key, address) in places.iter().filter(|_| counts) {
+            for (key, address) in destinations.iter().filter(|_| counts) {
                 let states = known.entry(*key).or_insert_with(|| {
                     let states = kernel.connections(key).unwrap_or_default().into_iter();
                     states
@@ -122,10 +122,10 @@ fn lost_quorums(SideEffects { lost_quorum, .. }: &SideEffects) -> String {
         Some(_) => format!("{} (its sorry server replaces all real servers)", plan.label),
         None => plan.label.to_string(),
     };
-    let names = lost_quorum.iter().take(SHOWN).map(name).collect::<Vec<_>>().join(", ");
+    let names = lost_quorum.iter().take(MAX_NAMES).map(name).collect::<Vec<_>>().join(", ");
     match lost_quorum.len() {
         0 => String::new(),
-        1..=SHOWN => format!("; this causes loss of quorum: {names}"),
-        all => format!("; this causes loss of quorum: {names} and {} more", all - SHOWN),
+        1..=MAX_NAMES => format!("; this causes loss of quorum: {names}"),
+        all => format!("; this causes loss of quorum: {names} and {} more", all - MAX_NAMES),
     }
 }

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_read_each_other() {
+    fn old_and_new_versions_read_each_others_records() {
         let old = Old { name: "a".into(), parts: vec![Part((7, true)), Part((8, false))], last: 9 };
         let new: New = read(&write(&old).unwrap()).unwrap();
         let parts = vec![Part((7, true, None)), Part((8, false, None))];
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn invalid_record_is_rejected() {
         assert!(read::<String>(&[200, 1, 2]).is_err());
         assert!(read::<Old>(&[1, b'a', 1, 200, 1]).is_err());
     }

@@ -18,16 +18,16 @@ use crate::decode::{Configuration, read};
 /// File descriptors needed besides those of checks.
 const DESCRIPTORS: u64 = 1024;
 /// Maximum number of records of all virtual servers.
-const RECORDS: usize = 16_384;
+const MAX_RECORDS: usize = 16_384;
 /// Minimum and maximum number of records per virtual server.
-const RECORDS_OF_ONE: (usize, usize) = (8, 64);
+const RECORDS_PER_SERVER: (usize, usize) = (8, 64);
 /// Time for scripts after a release: well within the supervisor's timeout for that.
-const LAST_SCRIPTS: Duration = Duration::from_secs(5);
+const RELEASE_SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Balancer {
     // ---- reload -----------------------------------------------------------------------------
 
-    pub(crate) fn take_over(&mut self, generation: u64, file: File) -> Result<(), String> {
+    pub(crate) fn reload(&mut self, generation: u64, file: File) -> Result<(), String> {
         let before = Some((&self.configuration, &self.core));
         let Configuration { global, plan, worker, notices } =
             read(&file, before, &self.core.mark_numbers(), &mut self.scripts)?;
@@ -47,7 +47,7 @@ impl Balancer {
         self.frame.set_up_mail(MailConfig::of(&self.global), true);
         self.frame.set_up_webhooks(WebhookConfig::of(&self.global.webhooks));
         self.checks.checkers.read_files_again();
-        self.names.ask_again();
+        self.names.refresh_all();
         self.core.handle(Input::Reload(Box::new(plan)), now());
         self.adjust_limits();
         self.watch_addresses();
@@ -61,7 +61,7 @@ impl Balancer {
         if !self.kernel.is_open() {
             self.open_ipvs(true);
         }
-        self.count_again();
+        self.schedule_count();
         sys::memory::give_back();
         Ok(())
     }
@@ -81,8 +81,8 @@ impl Balancer {
             Ok(_) => {}
             Err(error) => log::warn!("open file limit: {error}"),
         }
-        let (least, most) = RECORDS_OF_ONE;
-        self.frame.records.keep((RECORDS / self.core.count().max(1)).clamp(least, most));
+        let (min, max) = RECORDS_PER_SERVER;
+        self.frame.records.keep((MAX_RECORDS / self.core.count().max(1)).clamp(min, max));
         let names: BTreeSet<&str> = self.core.plans().map(|plan| &*plan.label).collect();
         self.frame.records.retain(|name| names.contains(name));
     }
@@ -144,7 +144,7 @@ impl Balancer {
         if !self.frame.begin_stop(self.global.child_wait_time) {
             return;
         }
-        if !self.begun {
+        if !self.started {
             // Nothing was started; `finish` removes what an earlier process left.
             self.stopped = true;
             return;
@@ -156,7 +156,7 @@ impl Balancer {
     /// Completes a stop after the core has stopped.
     pub(crate) async fn finish(&mut self) {
         self.clear_kernel();
-        self.tell_owed_stop();
+        self.send_missed_stop_notifications();
         // Check scripts may have a lock to remove. The other half of the time is for notifications.
         let within = self.frame.time_for_last_words() / 2;
         let _ = tokio::time::timeout(within, self.checks.checkers.end()).await;
@@ -175,9 +175,9 @@ impl Balancer {
             let text = "Virtual servers removed".to_owned();
             self.frame.note(Severity::Info, None, "released", text, None);
         }
-        if self.owes_stop() {
-            self.frame.begin_stop(self.global.child_wait_time.min(LAST_SCRIPTS));
-            self.tell_owed_stop();
+        if self.has_missed_stop_notifications() {
+            self.frame.begin_stop(self.global.child_wait_time.min(RELEASE_SCRIPT_TIMEOUT));
+            self.send_missed_stop_notifications();
         }
     }
 
@@ -190,12 +190,12 @@ impl Balancer {
             self.clear_marks();
             if self.global.lvs.flush_on_stop == Some(FlushOnStop::All) && self.may_flush() {
                 let outcome = self.kernel.flush();
-                self.tell_outcome(outcome);
+                self.report_outcome(outcome);
             }
         }
         if !self.wanted_daemons().is_empty() {
             let outcome = self.kernel.set_daemons(Some(Vec::new()));
-            self.tell_outcome(outcome);
+            self.report_outcome(outcome);
         }
         cleared
     }

@@ -31,25 +31,25 @@ const LARGE: usize = 1000;
 #[derive(Default)]
 pub(crate) struct StatusRequests {
     /// The kernel's counters are being read for these clients.
-    survey: Option<(CounterReader, Vec<SyncSender<Reply>>)>,
+    counter_reader: Option<(CounterReader, Vec<SyncSender<Reply>>)>,
     /// When memory used by a large reply is returned to the kernel.
     trim_at: Option<Duration>,
 }
 
 impl StatusRequests {
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
-        if self.survey.is_some() { Some(Duration::ZERO) } else { self.trim_at }
+        if self.counter_reader.is_some() { Some(Duration::ZERO) } else { self.trim_at }
     }
 }
 
 impl Balancer {
     /// Replies to a full status request: at once, or when all counters have been read.
-    pub(crate) fn answer_all(&mut self, client: SyncSender<Reply>) {
-        match &mut self.status_requests.survey {
+    pub(crate) fn reply_with_full_status(&mut self, client: SyncSender<Reply>) {
+        match &mut self.status_requests.counter_reader {
             Some((_, clients)) => clients.push(client),
             None => {
-                let survey = self.kernel.survey(&self.keys(None));
-                self.status_requests.survey = Some((survey, vec![client]));
+                let counter_reader = self.kernel.counter_reader(&self.keys(None));
+                self.status_requests.counter_reader = Some((counter_reader, vec![client]));
                 self.continue_status();
             }
         }
@@ -61,12 +61,13 @@ impl Balancer {
         if requests.trim_at.take_if(|at| *at <= now().mono).is_some() {
             sys::memory::give_back();
         }
-        let Some((survey, _)) = &mut requests.survey else { return };
-        if !self.kernel.continue_counting(survey, Some(COUNTER_READ_TIME)) {
+        let Some((counter_reader, _)) = &mut requests.counter_reader else { return };
+        if !self.kernel.continue_counting(counter_reader, Some(COUNTER_READ_TIME)) {
             return;
         }
-        let Some((survey, clients)) = requests.survey.take() else { return };
-        let reply = Reply::Balancing(Box::new(self.picture(None, survey.counted, false)));
+        let Some((counter_reader, clients)) = requests.counter_reader.take() else { return };
+        let reply =
+            Reply::Balancing(Box::new(self.build_status(None, counter_reader.counted, false)));
         for client in clients {
             // The client may have disconnected.
             let _ = client.try_send(reply.clone());
@@ -76,7 +77,7 @@ impl Balancer {
     /// The state of the virtual servers with these names.
     pub(crate) fn snapshot(&mut self, only: &BTreeSet<String>) -> Balancing {
         let counted = self.count(Some(only));
-        self.picture(Some(only), counted, false)
+        self.build_status(Some(only), counted, false)
     }
 
     /// The services of all virtual servers, or of those with these names.
@@ -88,13 +89,13 @@ impl Balancer {
 
     /// Reads their counters from the kernel.
     fn count(&mut self, only: Option<&BTreeSet<String>>) -> Vec<CountedService> {
-        let mut survey = self.kernel.survey(&self.keys(only));
-        self.kernel.continue_counting(&mut survey, None);
-        survey.counted
+        let mut counter_reader = self.kernel.counter_reader(&self.keys(only));
+        self.kernel.continue_counting(&mut counter_reader, None);
+        counter_reader.counted
     }
 
     /// `settings`: also include those settings of checks that only the dump file contains.
-    fn picture(
+    fn build_status(
         &mut self,
         only: Option<&BTreeSet<String>>,
         counted: Vec<CountedService>,
@@ -125,15 +126,15 @@ impl Balancer {
             // By then the client has read the reply.
             self.status_requests.trim_at = Some(now().mono + Duration::from_secs(10));
         }
-        self.frame(virtual_servers)
+        self.with_node_state(virtual_servers)
     }
 
     /// The state without counters and check results, for name lookups.
     pub(crate) fn names(&self) -> Balancing {
-        self.frame(self.core.snapshot(&mut (), now()))
+        self.with_node_state(self.core.snapshot(&mut (), now()))
     }
 
-    fn frame(&self, virtual_servers: Vec<out::VirtualServer>) -> Balancing {
+    fn with_node_state(&self, virtual_servers: Vec<out::VirtualServer>) -> Balancing {
         let daemons = self.wanted_daemons();
         Balancing {
             schema: SCHEMA,
@@ -146,7 +147,12 @@ impl Balancer {
                 remedy: self.ipvs.problem.as_ref().map(|p| p.remedy.clone()),
                 retry_in: self.reopened_in(),
                 repaired: self.kernel.repaired(),
-                refused: self.kernel.refusals().into_iter().chain(self.marking.trouble()).collect(),
+                refused: self
+                    .kernel
+                    .refusals()
+                    .into_iter()
+                    .chain(self.marking.last_error())
+                    .collect(),
                 sync_daemons: daemons
                     .iter()
                     .map(|d| format!("{} {} {}", role_word(d.role), d.interface, d.sync_id))
@@ -164,7 +170,7 @@ impl Balancer {
 
     fn data(&mut self) -> String {
         let counted = self.count(None);
-        let snapshot = self.picture(None, counted, true);
+        let snapshot = self.build_status(None, counted, true);
         role::dump::check_data(&snapshot, &self.global_lines(&snapshot))
     }
 
@@ -235,10 +241,10 @@ struct CurrentDetails<'a> {
 }
 
 impl CurrentDetails<'_> {
-    fn states(&self, places: &[(ServiceKey, SocketAddr)]) -> Vec<&DestinationState> {
+    fn states(&self, destinations: &[(ServiceKey, SocketAddr)]) -> Vec<&DestinationState> {
         let find =
             |(key, address): &(ServiceKey, SocketAddr)| self.counted.get(key)?.1.get(address);
-        places.iter().filter_map(find).collect()
+        destinations.iter().filter_map(find).collect()
     }
 }
 
@@ -273,8 +279,8 @@ impl Details for CurrentDetails<'_> {
         }
     }
 
-    fn server(&mut self, places: &[(ServiceKey, SocketAddr)], server: &mut out::RealServer) {
-        let states = self.states(places);
+    fn server(&mut self, destinations: &[(ServiceKey, SocketAddr)], server: &mut out::RealServer) {
+        let states = self.states(destinations);
         server.set = !states.is_empty();
         server.connections = connections(states.iter().copied());
         for state in &states {
@@ -282,8 +288,8 @@ impl Details for CurrentDetails<'_> {
         }
     }
 
-    fn sorry(&mut self, places: &[(ServiceKey, SocketAddr)], sorry: &mut out::SorryServer) {
-        sorry.connections = connections(self.states(places));
+    fn sorry(&mut self, destinations: &[(ServiceKey, SocketAddr)], sorry: &mut out::SorryServer) {
+        sorry.connections = connections(self.states(destinations));
     }
 
     fn check(&mut self, id: CheckId, plan: &CheckPlan, check: &mut out::Check) {

@@ -137,10 +137,10 @@ impl Store {
         services: impl IntoIterator<Item = (usize, SavedService)>,
         count: usize,
     ) -> io::Result<()> {
-        let number = |place: usize| u32::try_from(place).map_err(io::Error::other);
-        for (place, saved) in services {
+        let number = |index: usize| u32::try_from(index).map_err(io::Error::other);
+        for (index, saved) in services {
             let bytes = record::write(&saved).map_err(io::Error::other)?;
-            self.store.put(SERVICES, number(place)?, &bytes)?;
+            self.store.put(SERVICES, number(index)?, &bytes)?;
         }
         self.store.truncate(SERVICES, number(count)?);
         self.count = count;
@@ -153,9 +153,9 @@ mod tests {
     use super::*;
     use crate::core::{Core, Now, Plan};
 
-    fn services(many: usize) -> Vec<SavedService> {
+    fn services(count: usize) -> Vec<SavedService> {
         let mut text = String::new();
-        for n in 0..many {
+        for n in 0..count {
             let (high, low) = (n / 250, n % 250 + 1);
             text += &format!(
                 "virtual_server 198.51.{high}.{low} 80 {{\n protocol TCP\n lb_algo rr\n real_server \
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_life_reads_what_the_last_one_kept() {
+    fn next_process_reads_the_saved_state() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
         assert!(!store.resumed);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn virtual_servers_that_are_gone_are_forgotten() {
+    fn removed_virtual_servers_are_dropped_from_the_store() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
         store.update(|kept| kept.generation = 1).unwrap();

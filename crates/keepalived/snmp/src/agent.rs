@@ -25,17 +25,17 @@ use crate::source::Source;
 use crate::weights::Weight;
 
 /// How long a snapshot is cached without `snmp_vs_stats_update_interval`, as in Keepalived.
-const KNOWN_FOR: Duration = Duration::from_secs(5);
+const DEFAULT_CACHE_TIME: Duration = Duration::from_secs(5);
 /// How long a snapshot is cached after an event.
-const CHANGING: Duration = Duration::from_millis(500);
+const CACHE_TIME_AFTER_EVENT: Duration = Duration::from_millis(500);
 /// Timeout for querying the other roles. The master agent waits for one second.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 /// Timeout for writing to the master agent.
-const WRITING: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of objects in a response to GetBulk.
-const MOST: usize = 1000;
+const MAX_BULK_OBJECTS: usize = 1000;
 /// Maximum number and age of the notifications that are queued for the master agent.
-const WAITING: (usize, Duration) = (1000, Duration::from_secs(60));
+const TRAP_QUEUE_LIMITS: (usize, Duration) = (1000, Duration::from_secs(60));
 
 /// An input of the agent task.
 pub(crate) enum AgentInput {
@@ -52,10 +52,10 @@ struct Agent {
     model: Rc<Model>,
     session: Session,
     /// The origin of the session's clock.
-    began: Instant,
+    started: Instant,
     connection: Option<Connection>,
     /// The last snapshot, and when it was taken.
-    known: Option<(Instant, Mib)>,
+    snapshot: Option<(Instant, Mib)>,
     /// A weight was written or a reload happened since the snapshot. It is kept, because roles may be slow to respond.
     is_stale: bool,
     failover: Source<Reply>,
@@ -69,40 +69,40 @@ struct Agent {
     /// Transitions of virtual routers that are not in our configuration yet: the failover role reloads first.
     early: Vec<(Instant, Record)>,
     /// Events whose traps need a newer snapshot, and when those traps are due.
-    news: Vec<(Instant, Record)>,
-    tells_at: Option<Instant>,
+    pending_events: Vec<(Instant, Record)>,
+    traps_due: Option<Instant>,
 }
 
 /// Serves the objects until it receives a stop.
-pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<AgentInput>) {
-    let began = Instant::now();
+pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut inputs: Receiver<AgentInput>) {
+    let started = Instant::now();
     let session = Session::new(settings(&model), Duration::ZERO);
     let mut agent = Agent {
         link,
         model,
         session,
-        began,
+        started,
         connection: None,
-        known: None,
+        snapshot: None,
         is_stale: false,
         failover: Source::new(),
         balancer: Source::new(),
-        changed_at: began,
+        changed_at: started,
         tested: HashMap::new(),
         transitions: Transitions::default(),
         waiting: VecDeque::new(),
         early: Vec::new(),
-        news: Vec::new(),
-        tells_at: None,
+        pending_events: Vec::new(),
+        traps_due: None,
     };
     let mut bytes = vec![0; 16 << 10];
     loop {
-        agent.act().await;
+        agent.process_outputs().await;
         let now = agent.now();
         let pause = agent.session.poll_timeout().map(|at| at.saturating_sub(now));
         tokio::select! {
-            told = told.recv() => match told {
-                Some(AgentInput::Events(role, events)) => agent.hear(role, events),
+            input = inputs.recv() => match input {
+                Some(AgentInput::Events(role, events)) => agent.handle_events(role, events),
                 Some(AgentInput::Reload(model)) => agent.reload(model).await,
                 Some(AgentInput::Stop) | None => return agent.end().await,
             },
@@ -114,8 +114,8 @@ pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<Age
                     Err(error) => agent.session.handle(Input::Lost(&error.to_string()), now),
                 }
             }
-            () = sleep_until(agent.tells_at) => agent.tell().await,
-            () = sleep(pause.unwrap_or(KNOWN_FOR)) => {
+            () = sleep_until(agent.traps_due) => agent.send_pending_traps().await,
+            () = sleep(pause.unwrap_or(DEFAULT_CACHE_TIME)) => {
                 let now = agent.now();
                 agent.session.handle_timeout(now);
             }
@@ -147,10 +147,14 @@ async fn read(connection: &mut Option<Connection>, bytes: &mut [u8]) -> io::Resu
 
 /// Writes, and reads while the write is blocked. The master agent responds to each notification, and does nothing else
 /// until its response is read.
-async fn write(connection: &mut Connection, bytes: &[u8], came: &mut Vec<u8>) -> io::Result<()> {
+async fn write(
+    connection: &mut Connection,
+    bytes: &[u8],
+    received: &mut Vec<u8>,
+) -> io::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(connection);
     let reading = async {
-        while reader.read_buf(came).await? > 0 {}
+        while reader.read_buf(received).await? > 0 {}
         Err(io::ErrorKind::UnexpectedEof.into())
     };
     tokio::select! {
@@ -162,11 +166,11 @@ async fn write(connection: &mut Connection, bytes: &[u8], came: &mut Vec<u8>) ->
 
 impl Agent {
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Carries out the session's outputs.
-    async fn act(&mut self) {
+    async fn process_outputs(&mut self) {
         while let Some(output) = self.session.poll_output() {
             match output {
                 Output::Connect => {
@@ -182,11 +186,12 @@ impl Agent {
                 }
                 Output::Send(bytes) => {
                     let Some(connection) = &mut self.connection else { continue };
-                    let mut came = Vec::new();
-                    let written = timeout(WRITING, write(connection, &bytes, &mut came)).await;
+                    let mut received = Vec::new();
+                    let written =
+                        timeout(WRITE_TIMEOUT, write(connection, &bytes, &mut received)).await;
                     let now = self.now();
                     if matches!(written, Ok(Ok(()))) {
-                        self.session.handle(Input::Received(&came), now);
+                        self.session.handle(Input::Received(&received), now);
                     } else {
                         // Drop the connection, so that later writes do not time out too.
                         self.connection = None;
@@ -197,7 +202,7 @@ impl Agent {
                     self.connection = None;
                     self.tested.clear();
                 }
-                Output::Asked(message) => self.answer(&message).await,
+                Output::Asked(message) => self.respond(&message).await,
                 Output::Opened => {
                     log::info!(
                         "SNMP: the master agent at {} accepted the registration",
@@ -205,8 +210,8 @@ impl Agent {
                     );
                     self.send_waiting();
                 }
-                Output::Trouble(why) => log::warn!(
-                    "SNMP: the master agent at {} is unavailable: {why}. Retrying (snmpd needs \
+                Output::Trouble(reason) => log::warn!(
+                    "SNMP: the master agent at {} is unavailable: {reason}. Retrying (snmpd needs \
                      `master agentx` in its configuration)",
                     self.master()
                 ),
@@ -226,38 +231,38 @@ impl Agent {
 
     /// The objects, from the cached snapshot if it is recent enough.
     async fn mib(&mut self) -> &Mib {
-        let is_current = self.known.as_ref().is_some_and(|(at, _)| {
+        let is_current = self.snapshot.as_ref().is_some_and(|(at, _)| {
             // The effects of an event may take a moment to appear.
-            let is_settled = *at >= self.changed_at + CHANGING;
-            let limit = known_for(&self.model);
-            at.elapsed() < if is_settled { limit } else { limit.min(CHANGING) }
+            let is_settled = *at >= self.changed_at + CACHE_TIME_AFTER_EVENT;
+            let limit = cache_time(&self.model);
+            at.elapsed() < if is_settled { limit } else { limit.min(CACHE_TIME_AFTER_EVENT) }
         });
         if self.is_stale || !is_current {
-            self.look().await;
+            self.refresh().await;
         }
-        let (_, mib) = self.known.as_ref().expect("it was just taken");
+        let (_, mib) = self.snapshot.as_ref().expect("it was just taken");
         mib
     }
 
     /// Queries the other roles. For a role that does not respond in time, its previous state is kept.
-    async fn look(&mut self) {
+    async fn refresh(&mut self) {
         let state = |role| {
             let link = Rc::clone(&self.link);
             async move { link.role(role, &Request::Status).await.map_err(drop) }
         };
         let (failover, balancing) = tokio::join!(
-            self.failover.ask(state(FAILOVER), QUERY_TIMEOUT),
-            self.balancer.ask(state(BALANCER), QUERY_TIMEOUT)
+            self.failover.query(state(FAILOVER), QUERY_TIMEOUT),
+            self.balancer.query(state(BALANCER), QUERY_TIMEOUT)
         );
         self.is_stale = false;
-        let before = self.known.take().map(|(_, mib)| mib.world);
+        let before = self.snapshot.take().map(|(_, mib)| mib.data);
         let (old_failover, old_balancing) =
-            before.map_or((None, None), |world| (world.failover, world.balancing));
+            before.map_or((None, None), |data| (data.failover, data.balancing));
         let now = control::Timestamp::now();
-        let world = MibData {
+        let data = MibData {
             model: Rc::clone(&self.model),
             failover: match failover {
-                Ok(Some(Reply::Snapshot(snapshot))) => Some(*snapshot),
+                Ok(Some(Reply::Snapshot(state))) => Some(*state),
                 Ok(_) => None,
                 Err(()) => old_failover,
             },
@@ -268,34 +273,36 @@ impl Agent {
             },
             uptime: (now, self.session.uptime(self.now())),
         };
-        self.known = Some((Instant::now(), Mib::new(world)));
+        self.snapshot = Some((Instant::now(), Mib::new(data)));
     }
 
     async fn reload(&mut self, model: Rc<Model>) {
         let before = std::mem::replace(&mut self.model, model);
         // The roles are busy with the reload, so keep their previous state in case they respond slowly.
-        self.known = self.known.take().map(|(at, mib)| {
-            (at, Mib::new(MibData { model: Rc::clone(&self.model), ..mib.world }))
-        });
+        self.snapshot = self
+            .snapshot
+            .take()
+            .map(|(at, mib)| (at, Mib::new(MibData { model: Rc::clone(&self.model), ..mib.data })));
         self.is_stale = true;
         let (old, new) = (&before.global.snmp, &self.model.global.snmp);
         if master::address(old) != master::address(new) || subtrees(old) != subtrees(new) {
             self.session.close();
-            self.act().await;
+            self.process_outputs().await;
             self.session = Session::new(settings(&self.model), self.now());
         }
         self.transitions.prune(&self.model);
         let traps = self.transitions.regroup(&self.model);
         traps.into_iter().for_each(|trap| self.notify(trap));
         let early = std::mem::take(&mut self.early).into_iter();
-        let early = early.filter(|(at, _)| at.elapsed() < WAITING.1).map(|(_, event)| event);
-        self.hear(FAILOVER, early.collect());
+        let early =
+            early.filter(|(at, _)| at.elapsed() < TRAP_QUEUE_LIMITS.1).map(|(_, event)| event);
+        self.handle_events(FAILOVER, early.collect());
     }
 
     // ---- requests ---------------------------------------------------------------------------
 
-    async fn answer(&mut self, asked: &Message) {
-        let values = match &asked.body {
+    async fn respond(&mut self, request: &Message) {
+        let values = match &request.body {
             Body::Get(ranges) => {
                 let mib = self.mib().await;
                 let get = |range: &Range| {
@@ -309,21 +316,21 @@ impl Agent {
                 Ok(ranges.iter().map(|range| mib.next(range)).collect())
             }
             Body::GetBulk { non_repeaters, repetitions, ranges } => {
-                let (once, often) = ranges.split_at(ranges.len().min((*non_repeaters).into()));
+                let (once, repeaters) = ranges.split_at(ranges.len().min((*non_repeaters).into()));
                 let mib = self.mib().await;
-                Ok(bulk(mib, once, often, (*repetitions).into()))
+                Ok(bulk(mib, once, repeaters, (*repetitions).into()))
             }
-            Body::TestSet(values) => self.test(asked.transaction, values).await,
-            Body::CommitSet => self.write(asked.transaction, false).await,
-            Body::UndoSet => self.write(asked.transaction, true).await,
+            Body::TestSet(values) => self.test(request.transaction, values).await,
+            Body::CommitSet => self.write(request.transaction, false).await,
+            Body::UndoSet => self.write(request.transaction, true).await,
             Body::CleanupSet => {
-                self.tested.remove(&asked.transaction);
+                self.tested.remove(&request.transaction);
                 // CleanupSet has no response.
                 return;
             }
             _ => Err((error::PROCESSING, 0)),
         };
-        self.session.answer(asked, values);
+        self.session.answer(request, values);
     }
 
     /// Handles TestSet: only the weights of real servers are writable.
@@ -351,7 +358,7 @@ impl Agent {
     /// Writes the tested weights, or with `undo` the previous ones.
     async fn write(&mut self, transaction: u32, undo: bool) -> Result<Vec<VarBind>, (u16, u16)> {
         for (weight, index) in self.tested.get(&transaction).into_iter().flatten().zip(1..) {
-            if !weight.order(&self.link, undo).await {
+            if !weight.apply(&self.link, undo).await {
                 let error = if undo { error::UNDO_FAILED } else { error::COMMIT_FAILED };
                 return Err((error, index));
             }
@@ -364,7 +371,7 @@ impl Agent {
 
     /// Handles the events of a role. Keepalived's traps for virtual routers need only the event. Other traps need a
     /// snapshot, which is taken once for a burst of events.
-    fn hear(&mut self, role: &'static str, mut events: Vec<Record>) {
+    fn handle_events(&mut self, role: &'static str, mut events: Vec<Record>) {
         self.changed_at = Instant::now();
         let wanted = &self.model.global.snmp;
         if !wanted.traps {
@@ -374,7 +381,7 @@ impl Agent {
             let name = event.subject.as_deref().unwrap_or_default();
             event.kind == "transition" && self.model.instance(name).is_none()
         };
-        self.early.retain(|(at, _)| at.elapsed() < WAITING.1);
+        self.early.retain(|(at, _)| at.elapsed() < TRAP_QUEUE_LIMITS.1);
         self.early.extend(events.extract_if(.., is_early).map(|event| (Instant::now(), event)));
         if role == FAILOVER && wanted.vrrp {
             for event in &events {
@@ -383,24 +390,27 @@ impl Agent {
             }
         }
         let model = &self.model;
-        let news = events.into_iter().filter(|event| mib::needs_facts(event, model));
-        self.news.extend(news.map(|event| (self.changed_at, event)));
-        if !self.news.is_empty() {
-            let last = self.known.as_ref().map(|(at, _)| *at + CHANGING);
-            self.tells_at.get_or_insert(last.unwrap_or(self.began).max(Instant::now()));
+        let pending_events = events.into_iter().filter(|event| mib::needs_snapshot(event, model));
+        self.pending_events.extend(pending_events.map(|event| (self.changed_at, event)));
+        if !self.pending_events.is_empty() {
+            let last = self.snapshot.as_ref().map(|(at, _)| *at + CACHE_TIME_AFTER_EVENT);
+            self.traps_due.get_or_insert(last.unwrap_or(self.started).max(Instant::now()));
         }
     }
 
     /// Sends the traps that need a snapshot. Events that are newer than a slow role's last response stay queued.
-    async fn tell(&mut self) {
-        self.look().await;
+    async fn send_pending_traps(&mut self) {
+        self.refresh().await;
         let roles = [&self.failover, &self.balancer];
-        let known =
-            self.news.partition_point(|(at, _)| roles.iter().all(|it| it.has_told((*at).into())));
-        let news: Vec<_> = self.news.drain(..known).map(|(_, event)| event).collect();
-        self.tells_at = (!self.news.is_empty()).then(|| Instant::now() + CHANGING);
-        let Some((_, mib)) = &self.known else { return };
-        let traps: Vec<_> = news.iter().flat_map(|event| mib.traps(event)).collect();
+        let covered = self
+            .pending_events
+            .partition_point(|(at, _)| roles.iter().all(|it| it.covers((*at).into())));
+        let pending_events: Vec<_> =
+            self.pending_events.drain(..covered).map(|(_, event)| event).collect();
+        self.traps_due =
+            (!self.pending_events.is_empty()).then(|| Instant::now() + CACHE_TIME_AFTER_EVENT);
+        let Some((_, mib)) = &self.snapshot else { return };
+        let traps: Vec<_> = pending_events.iter().flat_map(|event| mib.traps(event)).collect();
         traps.into_iter().for_each(|trap| self.notify(trap));
     }
 
@@ -409,16 +419,16 @@ impl Agent {
         if self.session.is_open() {
             return self.session.notify(&trap.name, trap.values);
         }
-        let (most, longest) = WAITING;
-        self.waiting.retain(|(since, _)| since.elapsed() < longest);
-        if self.waiting.len() < most {
+        let (max_count, max_age) = TRAP_QUEUE_LIMITS;
+        self.waiting.retain(|(since, _)| since.elapsed() < max_age);
+        if self.waiting.len() < max_count {
             self.waiting.push_back((Instant::now(), trap));
         }
     }
 
     fn send_waiting(&mut self) {
         for (since, trap) in std::mem::take(&mut self.waiting) {
-            if since.elapsed() < WAITING.1 {
+            if since.elapsed() < TRAP_QUEUE_LIMITS.1 {
                 self.notify(trap);
             }
         }
@@ -430,30 +440,31 @@ impl Agent {
         let stops = others.iter().all(|other| matches!(other, Ok(None)));
         if stops && self.model.global.snmp.traps {
             // The other roles have exited, so use their last known state.
-            if self.known.is_none() {
-                self.look().await;
+            if self.snapshot.is_none() {
+                self.refresh().await;
             }
-            let traps = self.known.as_ref().map(|(_, mib)| mib.farewell()).unwrap_or_default();
+            let traps =
+                self.snapshot.as_ref().map(|(_, mib)| mib.shutdown_traps()).unwrap_or_default();
             traps.into_iter().for_each(|trap| self.notify(trap));
         }
         self.session.close();
-        self.act().await;
+        self.process_outputs().await;
     }
 }
 
 /// `snmp_vs_stats_update_interval`, or the shorter one for real servers.
-fn known_for(model: &Model) -> Duration {
+fn cache_time(model: &Model) -> Duration {
     let snmp = &model.global.snmp;
     let intervals = [snmp.vs_stats_interval, snmp.rs_stats_interval].into_iter().flatten();
-    intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(KNOWN_FOR)
+    intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(DEFAULT_CACHE_TIME)
 }
 
 /// The objects of a GetBulk: one for each range in `once`, and `repetitions` interleaved ones for each in `repeaters`.
-fn bulk(mib: &Mib, once: &[Range], often: &[Range], repetitions: usize) -> Vec<VarBind> {
+fn bulk(mib: &Mib, once: &[Range], repeaters: &[Range], repetitions: usize) -> Vec<VarBind> {
     let mut found: Vec<_> = once.iter().map(|range| mib.next(range)).collect();
-    let mut ranges = often.to_vec();
+    let mut ranges = repeaters.to_vec();
     for _ in 0..repetitions {
-        if found.len() + ranges.len() > MOST || ranges.is_empty() {
+        if found.len() + ranges.len() > MAX_BULK_OBJECTS || ranges.is_empty() {
             break;
         }
         let row: Vec<_> = ranges.iter().map(|range| mib.next(range)).collect();

@@ -47,12 +47,12 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
             link.stream(SupervisorRequest::SnmpMaster).await.map_err(|error| error.to_string())?;
         return Ok(Box::new(stream.ok_or("nothing is listening there")?));
     }
-    let place =
+    let endpoint =
         host_and_port(address(snmp)).ok_or("only unix:PATH and tcp:HOST:PORT can be used")?;
     let connecting = async {
-        let found: Vec<_> = match place.parse::<SocketAddr>() {
+        let found: Vec<_> = match endpoint.parse::<SocketAddr>() {
             Ok(address) => vec![address],
-            Err(_) => sys::blocking::call(move || place.to_socket_addrs()).await?.collect(),
+            Err(_) => sys::blocking::call(move || endpoint.to_socket_addrs()).await?.collect(),
         };
         sys::blocking::connect(found).await
     };
@@ -66,18 +66,18 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
 /// Parses a TCP address in the syntax of `snmpd`, where the host or the port may be omitted.
 fn host_and_port(address: &str) -> Option<String> {
     let address = address.to_ascii_lowercase();
-    let (place, here) = match address.split_once(':') {
-        Some(("tcp", place)) => (place, "127.0.0.1"),
-        Some(("tcp6" | "tcpv6" | "tcpipv6", place)) => (place, "[::1]"),
+    let (endpoint, loopback) = match address.split_once(':') {
+        Some(("tcp", endpoint)) => (endpoint, "127.0.0.1"),
+        Some(("tcp6" | "tcpv6" | "tcpipv6", endpoint)) => (endpoint, "[::1]"),
         Some((transport, _)) if !transport.starts_with("udp") => return Some(address),
         _ => return None,
     };
-    Some(if place.parse::<u16>().is_ok() {
-        format!("{here}:{place}")
-    } else if place.ends_with(']') || !place.contains(':') {
-        format!("{place}:{PORT}")
+    Some(if endpoint.parse::<u16>().is_ok() {
+        format!("{loopback}:{endpoint}")
+    } else if endpoint.ends_with(']') || !endpoint.contains(':') {
+        format!("{endpoint}:{PORT}")
     } else {
-        place.to_owned()
+        endpoint.to_owned()
     })
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sockets_as_snmpd_writes_them() {
+    fn socket_addresses_are_parsed_like_snmpd() {
         let path = |socket: Option<&str>| {
             master_socket(&Snmp { socket: socket.map(str::to_owned), ..Snmp::default() })
         };
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(path(Some("unix:/run/agentx")), Some("/run/agentx".into()));
         assert_eq!(path(Some("/run/agentx")), Some("/run/agentx".into()));
         assert_eq!(path(Some("tcp:localhost:705")), None);
-        for (address, place) in [
+        for (address, endpoint) in [
             ("tcp:localhost", Some("localhost:705")),
             ("tcp:706", Some("127.0.0.1:706")),
             ("TCP:127.0.0.1:706", Some("127.0.0.1:706")),
@@ -102,7 +102,7 @@ mod tests {
             ("localhost:706", Some("localhost:706")),
             ("udp:localhost:705", None),
         ] {
-            assert_eq!(host_and_port(address).as_deref(), place);
+            assert_eq!(host_and_port(address).as_deref(), endpoint);
         }
     }
 }

@@ -27,11 +27,11 @@ pub(crate) const BALANCER: &str = "balancer";
 /// Capacity of the agent's input queue.
 const QUEUE: usize = 256;
 /// At the first start, events up to this age are reported, because the other roles start earlier.
-const NEWS: Duration = Duration::from_secs(10);
+const BACKLOG_AT_START: Duration = Duration::from_secs(10);
 /// The same limit after a crash or an upgrade: the previous process has reported older events.
-const MISSED: Duration = Duration::from_secs(1);
+const BACKLOG_AFTER_RESTART: Duration = Duration::from_secs(1);
 /// Time for the agent to send the shutdown traps.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the role until it receives a stop.
 ///
@@ -58,34 +58,37 @@ fn read(configuration: &File) -> io::Result<Rc<Model>> {
 }
 
 async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result<()> {
-    let orders = Readiness::new(frame.channel())?;
-    let (tell, told) = channel(QUEUE);
-    let mut agent = tokio::task::spawn_local(agent::run(Rc::clone(&link), model, told));
+    let commands = Readiness::new(frame.channel())?;
+    let (sender, receiver) = channel(QUEUE);
+    let mut agent = tokio::task::spawn_local(agent::run(Rc::clone(&link), model, receiver));
     let is_first = frame.launch.restarts == 0 && !frame.launch.continues;
-    let age = if is_first { NEWS } else { MISSED };
+    let age = if is_first { BACKLOG_AT_START } else { BACKLOG_AFTER_RESTART };
     for role in [FAILOVER, BALANCER] {
-        tokio::task::spawn_local(follow(Rc::clone(&link), role, age, tell.clone()));
+        tokio::task::spawn_local(forward_events(Rc::clone(&link), role, age, sender.clone()));
     }
     frame.send(&FromRole::Ready);
     let mut ends_at = None;
     loop {
         tokio::select! {
-            ready = orders.readable() => ready?,
+            ready = commands.readable() => ready?,
             _ = &mut agent => return Ok(()),
             () = wait_until(ends_at) => return Ok(()),
         }
         // `killall keepalived` reaches all processes. This one has to stay until the others have ended.
-        while let Some(order) = frame.next_supervisor_command() {
-            match order {
+        while let Some(command) = frame.next_supervisor_command() {
+            match command {
                 RoleCommand::Stop => {
                     // The loop keeps running, because the agent's last queries go through it.
-                    tokio::task::spawn_local(inform(tell.clone(), AgentInput::Stop));
-                    ends_at.get_or_insert(Instant::now() + FAREWELL);
+                    tokio::task::spawn_local(send_input(sender.clone(), AgentInput::Stop));
+                    ends_at.get_or_insert(Instant::now() + SHUTDOWN_TIMEOUT);
                 }
                 RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = read(&configuration).map(|model| {
-                        tokio::task::spawn_local(inform(tell.clone(), AgentInput::Reload(model)));
+                        tokio::task::spawn_local(send_input(
+                            sender.clone(),
+                            AgentInput::Reload(model),
+                        ));
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
@@ -96,8 +99,8 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, with) in frame.answers.drain(..) {
-            link.answered(id, with);
+        for (id, response) in frame.answers.drain(..) {
+            link.answered(id, response);
         }
     }
 }
@@ -110,24 +113,29 @@ async fn wait_until(time: Option<Instant>) {
 }
 
 /// Sends an input to the agent, which may be busy.
-async fn inform(tell: Sender<AgentInput>, what: AgentInput) {
+async fn send_input(sender: Sender<AgentInput>, input: AgentInput) {
     // Fails only if the agent has already ended.
-    let _ = tell.send(what).await;
+    let _ = sender.send(input).await;
 }
 
 /// Forwards a role's events, starting with past ones that are at most `age` old.
-async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<AgentInput>) {
+async fn forward_events(
+    link: Rc<Link>,
+    role: &'static str,
+    age: Duration,
+    sender: Sender<AgentInput>,
+) {
     let started = control::Timestamp::now();
-    let (mut news, mut events) = Events::of(&link, role, 0).await;
-    if news.is_empty() {
+    let (mut records, mut events) = Events::of(&link, role, 0).await;
+    if records.is_empty() {
         // A role that is not running yet, as in an upgrade, sends its history when it starts.
-        news = events.next(&link).await;
+        records = events.next(&link).await;
     }
-    news.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);
+    records.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);
     loop {
-        if !news.is_empty() && tell.send(AgentInput::Events(role, news)).await.is_err() {
+        if !records.is_empty() && sender.send(AgentInput::Events(role, records)).await.is_err() {
             return;
         }
-        news = events.next(&link).await;
+        records = events.next(&link).await;
     }
 }

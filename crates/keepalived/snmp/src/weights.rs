@@ -37,7 +37,7 @@ impl Weight {
     }
 
     /// Sets the override, or with `undo` the previous one. Returns whether the balancer applied it.
-    pub(crate) async fn order(&self, link: &Link, undo: bool) -> bool {
+    pub(crate) async fn apply(&self, link: &Link, undo: bool) -> bool {
         self.set(link, if undo { self.before } else { self.weight }).await.is_some()
     }
 

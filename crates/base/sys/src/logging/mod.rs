@@ -42,10 +42,10 @@ const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 /// Permission bits of a new log file.
 const FILE_MODE: u32 = 0o640;
 /// Prefix of the project's crate names.
-const OURS: &str = "standfast";
+const CRATE_PREFIX: &str = "standfast";
 /// Size of the send buffer, for lines that the receiver has not read yet. The default buffer fills long before the
 /// receiver's queue.
-const UNREAD: usize = 4 << 20;
+const SEND_BUFFER: usize = 4 << 20;
 /// LOG_DAEMON.
 const DEFAULT_FACILITY: u8 = 3;
 
@@ -243,9 +243,9 @@ impl Logger {
 
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let most = log::max_level();
-        let ours = metadata.target().starts_with(OURS);
-        metadata.level() <= most && (ours || most == LevelFilter::Trace)
+        let max_level = log::max_level();
+        let ours = metadata.target().starts_with(CRATE_PREFIX);
+        metadata.level() <= max_level && (ours || max_level == LevelFilter::Trace)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -262,8 +262,8 @@ impl Datagrams {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
         // Without the privilege, the system's maximum applies.
-        let _ = setsockopt(&socket, sockopt::SndBufForce, &UNREAD)
-            .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &UNREAD));
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER)
+            .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER));
         Ok(Self { socket, to })
     }
 }
@@ -278,13 +278,13 @@ fn write_now(sink: impl AsFd, bytes: &[u8]) -> bool {
 }
 
 /// Writes until the reader stalls for `timeout`. Returns whether everything was written.
-pub fn write_within(sink: impl AsFd, bytes: &[u8], patience: Duration) -> bool {
+pub fn write_within(sink: impl AsFd, bytes: &[u8], timeout: Duration) -> bool {
     let sink = sink.as_fd();
-    let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::NONE);
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::NONE);
     // A writable pipe has room for `PIPE_BUF` bytes.
     bytes.chunks(libc::PIPE_BUF).all(|chunk| {
         let mut fds = [PollFd::new(sink, PollFlags::POLLOUT)];
-        let ready = matches!(poll(&mut fds, patience), Ok(1..))
+        let ready = matches!(poll(&mut fds, timeout), Ok(1..))
             && fds[0].revents().is_some_and(|events| events.contains(PollFlags::POLLOUT));
         ready && write(sink, chunk).is_ok_and(|written| written == chunk.len())
     })

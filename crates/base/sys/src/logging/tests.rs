@@ -37,26 +37,26 @@ fn received(socket: &UnixDatagram) -> String {
 }
 
 #[test]
-fn syslog_lines_look_as_those_of_the_c_library() {
-    let place = Fixture::new();
-    let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
-    let logger = place.logger(Settings { facility: 17, ..Settings::syslog("Keepalived_vrrp") });
-    place.log(&logger, Level::Info, "(A) Entering MASTER STATE");
+fn syslog_lines_match_the_c_library() {
+    let fixture = Fixture::new();
+    let receiver = UnixDatagram::bind(&fixture.paths.syslog).unwrap();
+    let logger = fixture.logger(Settings { facility: 17, ..Settings::syslog("Keepalived_vrrp") });
+    fixture.log(&logger, Level::Info, "(A) Entering MASTER STATE");
     let line = received(&receiver);
     let (head, text) = line.split_once(" Keepalived_vrrp[").unwrap();
     // local1 is 17; info is 6.
     assert!(head.starts_with("<142>") && head.len() == "<142>Nov 21 12:01:20".len(), "{line}");
     assert_eq!(text, format!("{}]: (A) Entering MASTER STATE", std::process::id()));
-    place.log(&logger, Level::Error, "one\ntwo");
+    fixture.log(&logger, Level::Error, "one\ntwo");
     assert!(received(&receiver).ends_with("]: one"));
     assert!(received(&receiver).starts_with("<139>"));
 }
 
 #[test]
 fn the_journal_gets_fields() {
-    let place = Fixture::new();
-    let receiver = UnixDatagram::bind(&place.paths.journal).unwrap();
-    let logger = place.logger(Settings::syslog("Keepalived_vrrp"));
+    let fixture = Fixture::new();
+    let receiver = UnixDatagram::bind(&fixture.paths.journal).unwrap();
+    let logger = fixture.logger(Settings::syslog("Keepalived_vrrp"));
     let values = [("instance", "A"), ("new state", "MASTER"), ("1", "x")];
     logger.log_to(
         &Record::builder()
@@ -64,7 +64,7 @@ fn the_journal_gets_fields() {
             .key_values(&values)
             .args(format_args!("text"))
             .build(),
-        &place.paths,
+        &fixture.paths,
     );
     let pid = std::process::id();
     assert_eq!(
@@ -74,29 +74,29 @@ fn the_journal_gets_fields() {
              SYSLOG_PID={pid}\nINSTANCE=A\nNEW_STATE=MASTER\nF_1=x\n"
         )
     );
-    place.log(&logger, Level::Debug, "one\ntwo");
+    fixture.log(&logger, Level::Debug, "one\ntwo");
     assert!(received(&receiver).starts_with("MESSAGE\n\x07\0\0\0\0\0\0\0one\ntwo\nPRIORITY=6\n"));
 }
 
 #[test]
-fn a_receiver_that_is_full_or_gone_costs_lines_but_no_time() {
-    let place = Fixture::new();
-    let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
-    let logger = place.logger(Settings::syslog("test"));
+fn full_or_missing_receiver_loses_lines_without_blocking() {
+    let fixture = Fixture::new();
+    let receiver = UnixDatagram::bind(&fixture.paths.syslog).unwrap();
+    let logger = fixture.logger(Settings::syslog("test"));
     let long = "x".repeat(8_000);
     let mut sent = 0;
     while logger.lost.load(Ordering::Relaxed) == 0 {
-        place.log(&logger, Level::Info, &long);
+        fixture.log(&logger, Level::Info, &long);
         sent += 1;
         assert!(sent < 10_000, "the receiver's queue has no limit");
     }
-    place.log(&logger, Level::Info, "lost too");
+    fixture.log(&logger, Level::Info, "lost too");
     assert_eq!(logger.lost.load(Ordering::Relaxed), 2);
     drop(receiver);
-    place.log(&logger, Level::Info, "lost because nobody is there");
-    std::fs::remove_file(&place.paths.syslog).unwrap();
-    let receiver = UnixDatagram::bind(&place.paths.syslog).unwrap();
-    place.log(&logger, Level::Info, "here again");
+    fixture.log(&logger, Level::Info, "lost because the receiver is gone");
+    std::fs::remove_file(&fixture.paths.syslog).unwrap();
+    let receiver = UnixDatagram::bind(&fixture.paths.syslog).unwrap();
+    fixture.log(&logger, Level::Info, "here again");
     assert!(
         received(&receiver).ends_with(": 3 log line(s) lost: the log destination was too slow")
     );
@@ -105,17 +105,18 @@ fn a_receiver_that_is_full_or_gone_costs_lines_but_no_time() {
 }
 
 #[test]
-fn a_file_gets_keepalived_s_lines() {
-    let place = Fixture::new();
-    let (path, moved) = (place.directory.path().join("k.log"), place.directory.path().join("k.1"));
+fn file_lines_have_keepalived_format() {
+    let fixture = Fixture::new();
+    let (path, moved) =
+        (fixture.directory.path().join("k.log"), fixture.directory.path().join("k.1"));
     let settings = Settings {
         console: false,
         file: Some(path.clone()),
         flush: true,
         ..Settings::console("test")
     };
-    let logger = place.logger(settings.clone());
-    place.log(&logger, Level::Info, "first\nsecond \u{1b}[31m\r\0");
+    let logger = fixture.logger(settings.clone());
+    fixture.log(&logger, Level::Info, "first\nsecond \u{1b}[31m\r\0");
     let text = std::fs::read_to_string(&path).unwrap();
     let lines: Vec<_> = text.lines().collect();
     let stamp = "Sat Nov 21 12:01:20 2026".len();
@@ -125,22 +126,22 @@ fn a_file_gets_keepalived_s_lines() {
     // A link is not followed.
     std::fs::rename(&path, &moved).unwrap();
     std::os::unix::fs::symlink(&moved, &path).unwrap();
-    assert!(Logger::open(settings, &place.paths).is_err());
+    assert!(Logger::open(settings, &fixture.paths).is_err());
 }
 
 #[test]
-fn a_file_is_not_told_of_lines_that_an_absent_syslog_misses() {
-    let place = Fixture::new();
-    let path = place.directory.path().join("k.log");
-    let logger = place.logger(Settings { file: Some(path.clone()), ..Settings::syslog("test") });
-    place.log(&logger, Level::Info, "first");
-    place.log(&logger, Level::Info, "second");
+fn absent_syslog_is_not_reported_as_loss_in_the_file() {
+    let fixture = Fixture::new();
+    let path = fixture.directory.path().join("k.log");
+    let logger = fixture.logger(Settings { file: Some(path.clone()), ..Settings::syslog("test") });
+    fixture.log(&logger, Level::Info, "first");
+    fixture.log(&logger, Level::Info, "second");
     let text = std::fs::read_to_string(&path).unwrap();
     assert_eq!(text.lines().count(), 2, "{text}");
 }
 
 #[test]
-fn a_full_pipe_is_not_waited_for() {
+fn write_to_full_pipe_does_not_block() {
     let (_reader, writer) = nix::unistd::pipe().unwrap();
     let mut written = 0;
     while write_now(&writer, &[b'x'; 1000]) {
@@ -154,10 +155,10 @@ fn a_full_pipe_is_not_waited_for() {
 fn levels_follow_the_detail() {
     assert_eq!(priority(Level::Trace), 7);
     let logger = Logger::open(Settings::console("x"), &Paths::default()).unwrap();
-    let says =
+    let is_enabled =
         |target, level| logger.enabled(&Metadata::builder().target(target).level(level).build());
-    let enabled = |level| says("standfast_ipvs_checks::tls", level);
-    let others = |level| says("rustls::client", level);
+    let enabled = |level| is_enabled("standfast_ipvs_checks::tls", level);
+    let others = |level| is_enabled("rustls::client", level);
     set_detail(0);
     assert!(enabled(Level::Info) && !enabled(Level::Debug));
     set_detail(1);

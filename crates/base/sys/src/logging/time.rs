@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_look_as_those_of_keepalived() {
+    fn time_formats_match_keepalived() {
         // 2026-11-01 00:00:00 UTC, whatever the time zone here is.
         let text = local_time(1_793_491_200);
         assert_eq!(text.len(), "Sat Nov 21 12:01:20 2026".len(), "{text}");

@@ -33,11 +33,11 @@ impl Lifeline {
     /// not. The command must pass no descriptors above 2: they might take the numbers of the pipe.
     ///
     /// # Errors
-    /// As [`Command::spawn_aside`].
-    pub(crate) fn spawn_aside(self, mut command: Command) -> Result<Child, SpawnError> {
+    /// As [`Command::spawn_nonblocking`].
+    pub(crate) fn spawn_nonblocking(self, mut command: Command) -> Result<Child, SpawnError> {
         debug_assert!(command.descriptors.is_empty());
         command.lifeline = Some(self.0.each_ref().map(AsRawFd::as_raw_fd));
-        let mut child = command.spawn_aside()?;
+        let mut child = command.spawn_nonblocking()?;
         child.lifeline = Some(self);
         Ok(child)
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_child_that_waits_for_its_program_is_terminated_too() {
+    fn child_blocked_in_execve_is_terminated() {
         let program = tempfile::NamedTempFile::new().unwrap();
         program.as_file().set_permissions(Permissions::from_mode(0o700)).unwrap();
         // Opening a leased file blocks. The lease holder gets a signal, so choose one that is ignored.
@@ -74,9 +74,10 @@ mod tests {
             // SAFETY: our own descriptor, and no pointers.
             errno(unsafe { libc::fcntl(program.as_raw_fd(), command, value) }).unwrap();
         }
-        let mut child = Lifeline::new().unwrap().spawn_aside(Command::new(program.path())).unwrap();
+        let mut child =
+            Lifeline::new().unwrap().spawn_nonblocking(Command::new(program.path())).unwrap();
         // A child without a lifeline hangs too, and must not keep the first child's lifeline open.
-        let mut other = Command::new(program.path()).spawn_aside().unwrap();
+        let mut other = Command::new(program.path()).spawn_nonblocking().unwrap();
         child.lifeline = None;
         assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGTERM));
         other.signal(libc::SIGKILL).unwrap();

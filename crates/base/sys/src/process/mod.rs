@@ -6,11 +6,11 @@
 //! mask, default signal actions, and our original limits and scheduling
 //! ([`crate::limits::remember`]).
 
-mod aside;
 mod lifeline;
 mod replace;
 mod sockets;
 mod spawn;
+mod spawn_threads;
 mod stat;
 
 pub(crate) use lifeline::Lifeline;
@@ -70,7 +70,7 @@ pub fn runs_here(name: &str) -> bool {
 
 /// Searches `path` (a `$PATH`) for a program. Returns the name itself if it contains a slash or is not found.
 pub fn in_path(name: &str, path: &OsStr) -> PathBuf {
-    let mut all = std::env::split_paths(path).map(|folder| folder.join(name));
+    let mut all = std::env::split_paths(path).map(|directory| directory.join(name));
     let found = if name.contains('/') { None } else { all.find(|file| file.is_file()) };
     found.unwrap_or_else(|| name.into())
 }
@@ -135,10 +135,10 @@ pub struct Command {
     group: Group,
     death_signal: Option<i32>,
     lifeline: Option<[RawFd; 2]>,
-    is_deaf: bool,
+    blocks_all_signals: bool,
     blocked: &'static [Signal],
     shell_fallback: bool,
-    gives_way: bool,
+    drops_oom_protection: bool,
     keeps_limits: bool,
 }
 
@@ -163,10 +163,10 @@ impl Command {
             group: Group::default(),
             death_signal: None,
             lifeline: None,
-            is_deaf: false,
+            blocks_all_signals: false,
             blocked: &[],
             shell_fallback: false,
-            gives_way: false,
+            drops_oom_protection: false,
             keeps_limits: false,
         }
     }
@@ -269,7 +269,7 @@ impl Command {
     /// Blocks all signals but SIGKILL. `systemctl kill -s HUP` and `killall` send them to each process of a service.
     #[must_use]
     pub fn deaf(mut self) -> Self {
-        self.is_deaf = true;
+        self.blocks_all_signals = true;
         self
     }
 
@@ -290,7 +290,7 @@ impl Command {
     /// Removes the protection from the OOM killer that the program would inherit.
     #[must_use]
     pub fn gives_way(mut self) -> Self {
-        self.gives_way = true;
+        self.drops_oom_protection = true;
         self
     }
 
@@ -307,8 +307,8 @@ impl Command {
     /// The failed step and its error; no process is left.
     pub fn spawn(&self) -> Result<Child, SpawnError> {
         // No other thread can take the process.
-        let stolen = || Err(SpawnError::new(Step::Process, io::ErrorKind::NotFound.into()));
-        spawn::spawn(self, &spawn::Birth::default()).unwrap_or_else(stolen)
+        let already_taken = || Err(SpawnError::new(Step::Process, io::ErrorKind::NotFound.into()));
+        spawn::spawn(self, &spawn::PendingChild::default()).unwrap_or_else(already_taken)
     }
 
     /// Starts a program whose file may hang (a network file system, a virus scanner). Returns after `execve`, or after
@@ -316,8 +316,8 @@ impl Command {
     ///
     /// # Errors
     /// As [`Self::spawn`].
-    pub fn spawn_aside(self) -> Result<Child, SpawnError> {
-        aside::spawn(self)
+    pub fn spawn_nonblocking(self) -> Result<Child, SpawnError> {
+        spawn_threads::spawn(self)
     }
 
     fn argv(&self) -> Result<Vec<CString>, SpawnError> {
@@ -500,7 +500,7 @@ impl Child {
                 0,
             )
         };
-        gone_is_fine(check(if result < 0 { -1 } else { 0 }))
+        ignore_esrch(check(if result < 0 { -1 } else { 0 }))
     }
 
     /// Signals its first thread. Such a signal is not merged with the same signal sent to the whole process, so both
@@ -514,7 +514,7 @@ impl Child {
         }
         // SAFETY: no pointers. The process is not reaped, so the number still identifies it.
         let result = unsafe { libc::syscall(libc::SYS_tgkill, self.pid, self.pid, signal) };
-        gone_is_fine(check(if result < 0 { -1 } else { 0 }))
+        ignore_esrch(check(if result < 0 { -1 } else { 0 }))
     }
 
     /// Signals its process group (which it leads with [`Group::New`]). No error if the group is
@@ -528,7 +528,7 @@ impl Child {
         }
         // SAFETY: no pointers. The process is not reaped, so the number still identifies this
         // group.
-        gone_is_fine(check(unsafe { libc::kill(-self.pid, signal) }))
+        ignore_esrch(check(unsafe { libc::kill(-self.pid, signal) }))
     }
 
     /// A descriptor that becomes readable when one of the other processes of its group ends. `None` if none
@@ -566,7 +566,7 @@ impl AsFd for Child {
     }
 }
 
-fn gone_is_fine(result: io::Result<i32>) -> io::Result<()> {
+fn ignore_esrch(result: io::Result<i32>) -> io::Result<()> {
     match result {
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
         other => other.map(drop),
@@ -625,7 +625,7 @@ pub fn signal(pid: u32, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0);
     let pid = pid.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     // SAFETY: no pointers. A positive number identifies one process.
-    gone_is_fine(check(unsafe { libc::kill(pid, signal.number()) }))
+    ignore_esrch(check(unsafe { libc::kill(pid, signal.number()) }))
 }
 
 /// A descriptor that becomes readable when a process ends, which need not be our child (a pidfd).

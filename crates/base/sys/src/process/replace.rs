@@ -26,23 +26,24 @@ static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 /// Records the path of this program's file. Call this first: the path may be relative to the current directory, and
 /// `/proc/self/exe` follows a file that is renamed.
 pub fn remember_program() {
-    let handed_on = std::env::var_os(VARIABLES[1]).map(PathBuf::from);
-    if let Some(path) = handed_on.or_else(called).or_else(|| fs::read_link(ITSELF).ok()) {
+    let inherited_path = std::env::var_os(VARIABLES[1]).map(PathBuf::from);
+    if let Some(path) = inherited_path.or_else(invoked_path).or_else(|| fs::read_link(ITSELF).ok())
+    {
         let _ = PROGRAM.set(path);
     }
 }
 
 /// The path in `argv[0]`, which may be a symbolic link, if it refers to this program. (`argv[0]` can be anything.)
-fn called() -> Option<PathBuf> {
+fn invoked_path() -> Option<PathBuf> {
     let name = std::env::args_os().next()?;
-    let leads_here =
+    let is_this_program =
         |path: &PathBuf| file(path).is_some_and(|it| Some(it) == file(ITSELF.as_ref()));
     if name.as_bytes().contains(&b'/') {
-        return std::path::absolute(name).ok().filter(leads_here);
+        return std::path::absolute(name).ok().filter(is_this_program);
     }
-    let folders = std::env::var_os("PATH")?;
-    let paths = std::env::split_paths(&folders).map(|folder| folder.join(&name));
-    paths.filter_map(|path| std::path::absolute(path).ok()).find(leads_here)
+    let directories = std::env::var_os("PATH")?;
+    let paths = std::env::split_paths(&directories).map(|directory| directory.join(&name));
+    paths.filter_map(|path| std::path::absolute(path).ok()).find(is_this_program)
 }
 
 /// Identifies a file.

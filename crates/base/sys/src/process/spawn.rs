@@ -42,21 +42,21 @@ mod number {
 
 /// The new process, known before it has executed its program.
 #[derive(Debug)]
-pub(super) struct Birth {
+pub(super) struct PendingChild {
     pid: AtomicI32,
     pidfd: AtomicI32,
     /// A caller owns the process: it has the pidfd and must reap it.
     taken: AtomicBool,
 }
 
-impl Default for Birth {
+impl Default for PendingChild {
     fn default() -> Self {
         let (pid, pidfd) = (AtomicI32::new(0), AtomicI32::new(-1));
         Self { pid, pidfd, taken: AtomicBool::new(false) }
     }
 }
 
-impl Birth {
+impl PendingChild {
     /// Takes the process. `None` if it does not exist yet or was already taken.
     pub(super) fn take(&self) -> Option<Child> {
         let (pid, pidfd) = (self.pid.load(Ordering::Acquire), self.pidfd.load(Ordering::Acquire));
@@ -86,25 +86,28 @@ struct Plan<'a> {
     credentials: Option<&'a Credentials>,
     limits: Option<&'a Remembered>,
     /// The program must not inherit our protection from the OOM killer.
-    gives_way: bool,
+    drops_oom_protection: bool,
     group: Group,
     death_signal: Option<c_int>,
     lifeline: Option<[RawFd; 2]>,
     /// The signals that stay blocked; `None`: all.
     mask: Option<libc::sigset_t>,
     parent: c_int,
-    birth: &'a Birth,
+    pending: &'a PendingChild,
     /// Index in `Step::ALL` and errno of a failure; errno 0: none.
     failed_step: AtomicUsize,
     failed_errno: AtomicI32,
 }
 
 /// Starts a program; returns after `execve`. `None`: another thread has taken the process meanwhile.
-pub(super) fn spawn(command: &Command, birth: &Birth) -> Option<Result<Child, SpawnError>> {
-    try_spawn(command, birth).transpose()
+pub(super) fn spawn(
+    command: &Command,
+    pending: &PendingChild,
+) -> Option<Result<Child, SpawnError>> {
+    try_spawn(command, pending).transpose()
 }
 
-fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnError> {
+fn try_spawn(command: &Command, pending: &PendingChild) -> Result<Option<Child>, SpawnError> {
     let prepare = |error: io::Error| SpawnError::new(Step::Prepare, error);
     let argv = command.argv()?;
     let envp = command.envp()?;
@@ -133,18 +136,20 @@ fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnErr
         kept: &kept,
         credentials: command.credentials.as_ref(),
         limits: limits::remembered().filter(|_| !command.keeps_limits),
-        gives_way: command.gives_way && limits::remembered().is_some_and(|it| it.is_spared),
+        drops_oom_protection: command.drops_oom_protection
+            && limits::remembered().is_some_and(|it| it.is_oom_protected),
         group: command.group,
         death_signal: command.death_signal,
         lifeline: command.lifeline,
-        mask: (!command.is_deaf).then(|| set_of(command.blocked.iter().map(|it| it.number()))),
+        mask: (!command.blocks_all_signals)
+            .then(|| set_of(command.blocked.iter().map(|it| it.number()))),
         parent: std::process::id().cast_signed(),
-        birth,
+        pending,
         failed_step: AtomicUsize::new(0),
         failed_errno: AtomicI32::new(0),
     };
     clone(&mut plan).map_err(|error| SpawnError::new(Step::Process, error))?;
-    let Some(mut child) = birth.take() else { return Ok(None) };
+    let Some(mut child) = pending.take() else { return Ok(None) };
     match plan.failed_errno.load(Ordering::Acquire) {
         0 => Ok(Some(child)),
         errno => {
@@ -182,7 +187,7 @@ fn moves(command: &Command, null: &OwnedFd) -> io::Result<Vec<(RawFd, RawFd)>> {
 fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
     // u128 for the stack alignment that calling conventions require.
     let mut stack = vec![0_u128; STACK / size_of::<u128>()];
-    let birth = plan.birth;
+    let pending = plan.pending;
     // SAFETY: sets of integers, which the calls below initialise.
     let (mut all, mut before): (libc::sigset_t, libc::sigset_t) = unsafe { (zeroed(), zeroed()) };
     // SAFETY: pointers to live locals.
@@ -201,13 +206,13 @@ fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
             stack.as_mut_ptr_range().end.cast(),
             flags,
             ptr::from_mut(plan).cast(),
-            birth.pidfd.as_ptr(),
+            pending.pidfd.as_ptr(),
         )
     });
     // SAFETY: `before` was filled by the first call.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut()) };
     let pid = pid?;
-    if birth.pidfd.load(Ordering::Acquire) < 0 {
+    if pending.pidfd.load(Ordering::Acquire) < 0 {
         // A kernel before 5.2 ignores the flag.
         // SAFETY: the process is our child and not reaped.
         unsafe {
@@ -216,7 +221,7 @@ fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
         }
         return Err(io::Error::from_raw_os_error(libc::ENOSYS));
     }
-    birth.pid.store(pid, Ordering::Release);
+    pending.pid.store(pid, Ordering::Release);
     Ok(())
 }
 
@@ -236,7 +241,7 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
     // SAFETY: no pointers. The C library's function might return the number of our process.
     let own = unsafe { libc::syscall(libc::SYS_getpid) };
     let own = c_int::try_from(own).unwrap_or(0);
-    plan.birth.pid.store(own, Ordering::Release);
+    plan.pending.pid.store(own, Ordering::Release);
     macro_rules! try_step {
         ($step:expr, $call:expr) => {
             if let Err(errno) = $call {
@@ -249,8 +254,8 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         // SAFETY: no pointers.
         try_step!(Step::Group, errno(unsafe { libc::setpgid(0, 0) }));
     }
-    if plan.gives_way {
-        stop_being_spared();
+    if plan.drops_oom_protection {
+        reset_oom_score();
     }
     try_step!(Step::Descriptors, place_descriptors(plan));
     // Not earlier: all descriptors below the old limit may be in use until `execve`.
@@ -315,7 +320,7 @@ fn default_signal_actions() {
 }
 
 /// Processes that a script starts may keep running, and the OOM killer must not kill others because of their memory.
-fn stop_being_spared() {
+fn reset_oom_score() {
     // SAFETY: both pointers are to constants, the second one with its length. An error is ignored: nothing depends on it.
     unsafe {
         let file = libc::open(OOM_SCORE.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);

@@ -54,14 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_pose_as_fields() {
+    fn process_name_is_not_parsed_as_fields() {
         let line = b"7 (a) T 1 \xff) S 42 7 7 0 -1 4194564 90 0";
         assert_eq!(parse(line), Some(Fields { state: b'S', parent: 42, flags: 4_194_564 }));
         assert_eq!(parse(b""), None);
     }
 
     #[test]
-    fn each_reading_is_a_new_one() {
+    fn each_read_returns_the_current_state() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let stat = Stat::open(child.id()).unwrap();
         let parents = [stat.read(), stat.read()].map(|now| now.map(|now| now.parent));

@@ -7,7 +7,7 @@ use std::{fs, io};
 use nix::errno::Errno;
 
 /// Maximum depth of nested symbolic links.
-const DEEPEST: u8 = 8;
+const MAX_LINK_DEPTH: u8 = 8;
 
 /// Why a path component is unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Weakness {
 /// # Errors
 /// Another user can change it, or the path cannot be examined.
 pub(super) fn examine(path: &Path) -> io::Result<()> {
-    follow(path, DEEPEST).map(drop)
+    follow(path, MAX_LINK_DEPTH).map(drop)
 }
 
 /// Resolves the links in a path, and fails if a user other than root can change any component.

@@ -14,7 +14,7 @@ use crate::process::{Child, Command, SpawnError, Stdio};
 const LINE: usize = 200;
 /// Block size for reading, and maximum number of blocks: the capacity of a pipe.
 const CHUNK: usize = 4096;
-const AT_ONCE: usize = 16;
+const MAX_CHUNKS: usize = 16;
 
 /// The reading end of a pipe for a script's standard output and error.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Output {
     /// Reads the available output without blocking.
     pub fn read(&mut self) {
         let mut chunk = [0; CHUNK];
-        for _ in 0..AT_ONCE {
+        for _ in 0..MAX_CHUNKS {
             let Some(pipe) = &self.pipe else { return };
             match read(pipe, &mut chunk) {
                 Ok(0) => self.pipe = None,
@@ -97,7 +97,7 @@ impl Output {
         let _ = fcntl(&pipe, FcntlArg::F_SETFL(OFlag::empty()));
         let reader =
             Command::new("/bin/sh").args(["-c", "exec cat"]).stdin(Stdio::Descriptor(pipe));
-        reader.spawn_aside().map(Some)
+        reader.spawn_nonblocking().map(Some)
     }
 
     /// The last line so far, in printable characters.
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_is_the_last_that_says_something() {
+    fn last_line_skips_blank_lines() {
         assert_eq!(last_line_of(&[b"one\ntwo\n\n  \n"]), "two");
         assert_eq!(last_line_of(&[b"one\ntw", b"o\tthree"]), "two three");
         assert_eq!(last_line_of(&[]), "");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_never_waits_and_knows_the_end() {
+    fn read_does_not_block_and_detects_end_of_file() {
         let (mut output, writer) = Output::pipe().unwrap();
         output.read();
         assert!(output.is_open());
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_script_leaves_never_waits_for_a_reader() {
+    fn background_writer_does_not_block_after_the_script_exits() {
         let (output, writer) = Output::pipe().unwrap();
         let mut reader = output.leave().unwrap().unwrap();
         // Several times what fits into a pipe.

@@ -6,24 +6,24 @@ use std::time::Duration;
 use standfast_sys::logging::{self, Settings};
 use standfast_sys::panics;
 
-const PLACE: &str = "STANDFAST_TEST_PANIC";
+const CHILD_VARIABLE: &str = "STANDFAST_TEST_PANIC";
 
 /// Runs the test of that name in a process of its own.
-fn once_more(test: &str) -> Output {
+fn run_in_child(test: &str) -> Output {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
-        .env(PLACE, "here")
+        .env(CHILD_VARIABLE, "here")
         .output()
         .unwrap()
 }
 
 /// Asserts that running `panics` in a child process ends that process and logs the panic.
-fn ends(test: &str, panics: fn()) {
-    if std::env::var_os(PLACE).is_none() {
-        let output = once_more(test);
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(panics::STATUS), "{told}");
-        assert!(told.contains("panicked at") && told.contains("the reason"), "{told}");
+fn assert_ends_process(test: &str, panics: fn()) {
+    if std::env::var_os(CHILD_VARIABLE).is_none() {
+        let output = run_in_child(test);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(panics::STATUS), "{message}");
+        assert!(message.contains("panicked at") && message.contains("the reason"), "{message}");
         return;
     }
     logging::install(Settings::console("test")).unwrap();
@@ -35,27 +35,27 @@ fn ends(test: &str, panics: fn()) {
 }
 
 #[test]
-fn in_a_thread() {
-    ends("panics::in_a_thread", || {
+fn panic_in_a_thread_ends_the_process() {
+    assert_ends_process("panics::panic_in_a_thread_ends_the_process", || {
         let _ = std::thread::spawn(|| panic!("the reason")).join();
     });
 }
 
 #[test]
-fn only_after_contained_work() {
-    ends("panics::only_after_contained_work", || {
+fn only_uncontained_panic_ends_the_process() {
+    assert_ends_process("panics::only_uncontained_panic_ends_the_process", || {
         let outer = panics::contained::<()>(|| {
             assert_eq!(panics::contained(|| 1), Ok(1));
             panic!("a secret");
         });
-        assert!(outer.is_err_and(|told| !told.contains("secret")));
+        assert!(outer.is_err_and(|message| !message.contains("secret")));
         panic!("the reason");
     });
 }
 
 #[test]
-fn in_a_task() {
-    ends("panics::in_a_task", || {
+fn panic_in_a_task_ends_the_process() {
+    assert_ends_process("panics::panic_in_a_task_ends_the_process", || {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _ = runtime.block_on(async { tokio::spawn(async { panic!("the reason") }).await });
     });

@@ -75,7 +75,7 @@ fn arguments_and_environment_arrive() {
 }
 
 #[test]
-fn nothing_of_ours_leaks_into_a_program() {
+fn descriptors_and_signal_masks_do_not_leak_into_a_program() {
     // A descriptor without close-on-exec, as a careless library would leave it.
     let (reader, _writer) = nix::unistd::pipe().unwrap();
     let text = output(Command::new("/bin/ls").args(["/proc/self/fd"]));
@@ -88,7 +88,7 @@ fn nothing_of_ours_leaks_into_a_program() {
 }
 
 #[test]
-fn descriptors_arrive_at_their_numbers_even_crossed() {
+fn swapped_descriptors_get_their_requested_numbers() {
     let (one, other) =
         (sys::memfd::sealed("a", b"A").unwrap(), sys::memfd::sealed("b", b"B").unwrap());
     let (a, b): (OwnedFd, OwnedFd) = (one.into(), other.into());
@@ -113,7 +113,7 @@ fn wrong_numbers_are_refused() {
 }
 
 #[test]
-fn what_cannot_be_executed_says_so() {
+fn missing_program_reports_an_execute_error() {
     let error = Command::new("/nonexistent").spawn().unwrap_err();
     assert_eq!((error.step, error.source.kind()), (Step::Execute, std::io::ErrorKind::NotFound));
     assert_eq!(
@@ -139,7 +139,7 @@ const HOLDER: &str = "$| = 1; $SIG{IO} = 'IGNORE'; open(my $file, '<', $ARGV[0])
                       print \"held\\n\"; sleep 60";
 
 #[test]
-fn a_file_that_does_not_answer_holds_up_only_its_own_process() {
+fn hanging_file_blocks_only_its_own_process() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("script");
     testkit::write_script(&path, "#!/bin/sh\nexit 7\n");
@@ -150,10 +150,10 @@ fn a_file_that_does_not_answer_holds_up_only_its_own_process() {
         .spawn()
         .unwrap();
     reader.read_exact(&mut [0; 5]).unwrap();
-    let mut later = Command::new(&path).spawn_aside().unwrap();
-    let mut ends = Command::new(&path).spawn_aside().unwrap();
-    assert_eq!(ended(&mut shell("exit 3").spawn_aside().unwrap()).code(), Some(3));
-    match Command::new("/nonexistent").spawn_aside() {
+    let mut later = Command::new(&path).spawn_nonblocking().unwrap();
+    let mut ends = Command::new(&path).spawn_nonblocking().unwrap();
+    assert_eq!(ended(&mut shell("exit 3").spawn_nonblocking().unwrap()).code(), Some(3));
+    match Command::new("/nonexistent").spawn_nonblocking() {
         Err(error) => assert_eq!(error.step, Step::Execute),
         // The timeout expired before `execve` failed.
         Ok(mut child) => assert_eq!(ended(&mut child).code(), Some(127)),
@@ -184,7 +184,7 @@ fn a_group_is_ended_as_a_whole() {
 #[test]
 fn a_program_ends_with_the_thread_that_started_it() {
     let sleeper = || Command::new("/bin/sleep").args(["1000"]).die_with_parent(SIGUSR1);
-    for start in [|it: Command| it.spawn(), |it: Command| it.spawn_aside()] {
+    for start in [|it: Command| it.spawn(), |it: Command| it.spawn_nonblocking()] {
         let starter = thread::spawn(move || start(sleeper()).unwrap());
         let mut child = starter.join().unwrap();
         assert_eq!(ended(&mut child).signal(), Some(SIGUSR1));
@@ -192,10 +192,10 @@ fn a_program_ends_with_the_thread_that_started_it() {
 }
 
 #[test]
-fn a_deaf_program_is_ended_by_sigkill_only() {
-    for (deaf, last) in [(false, SIGTERM), (true, SIGKILL)] {
+fn program_with_blocked_signals_is_ended_only_by_sigkill() {
+    for (blocks_all, last) in [(false, SIGTERM), (true, SIGKILL)] {
         let sleeper = Command::new("/bin/sleep").args(["1000"]);
-        let mut child = if deaf { sleeper.deaf() } else { sleeper }.spawn().unwrap();
+        let mut child = if blocks_all { sleeper.deaf() } else { sleeper }.spawn().unwrap();
         for signal in [SIGTERM, SIGKILL] {
             // The first may have ended it.
             let _ = child.signal(signal);
@@ -213,7 +213,7 @@ fn a_program_leads_a_group_unless_it_joins_ours() {
 }
 
 #[test]
-fn another_user_runs_it() {
+fn program_runs_as_another_user() {
     let credentials = Credentials { uid: 65534, gid: 65534, groups: vec![65533] };
     let command = shell("id -u; id -g; id -G").run_as(credentials);
     if nix::unistd::geteuid().is_root() {
@@ -279,8 +279,8 @@ fn a_role_finds_its_descriptors() {
 }
 
 #[test]
-fn a_daemon_is_ready_when_it_says_so() {
-    const TEST: &str = "process::a_daemon_is_ready_when_it_says_so";
+fn foreground_exits_with_the_status_that_the_daemon_reports() {
+    const TEST: &str = "process::foreground_exits_with_the_status_that_the_daemon_reports";
     if is_named(NEW_PROCESS) || is_named(FAILING) {
         let starting = sys::daemon::daemonize().unwrap();
         // This is the daemon. It prints a line, then detaches from the terminal.
@@ -305,8 +305,8 @@ fn a_daemon_is_ready_when_it_says_so() {
 }
 
 #[test]
-fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
-    const TEST: &str = "process::the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up";
+fn foreground_waits_until_a_failing_daemon_has_exited() {
+    const TEST: &str = "process::foreground_waits_until_a_failing_daemon_has_exited";
     if is_named(FAILING) {
         drop(sys::daemon::daemonize().unwrap());
         // As on a busy machine.
@@ -314,23 +314,23 @@ fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
         println!("the reason");
         std::process::exit(1);
     }
-    let said = tempfile::NamedTempFile::new().unwrap();
-    let out = Stdio::Descriptor(said.reopen().unwrap().into());
+    let printed = tempfile::NamedTempFile::new().unwrap();
+    let out = Stdio::Descriptor(printed.reopen().unwrap().into());
     let mut child = in_new_process(FAILING, TEST).stdout(out).spawn().unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1));
-    assert!(std::fs::read_to_string(said.path()).unwrap().contains("the reason"));
+    assert!(std::fs::read_to_string(printed.path()).unwrap().contains("the reason"));
 }
 
 #[test]
-fn limits_and_scheduling_are_given_back() {
-    const TEST: &str = "process::limits_and_scheduling_are_given_back";
+fn limits_and_scheduling_are_restored_for_programs() {
+    const TEST: &str = "process::limits_and_scheduling_are_restored_for_programs";
     if is_named(NEW_PROCESS) {
         // These settings are process-wide, and no other test runs in this process.
-        let is_spared = std::fs::write("/proc/self/oom_score_adj", "-5").is_ok();
+        let is_oom_protected = std::fs::write("/proc/self/oom_score_adj", "-5").is_ok();
         sys::limits::remember();
         let score = || shell("cat /proc/self/oom_score_adj");
-        assert!(!is_spared || output(score()) == "-5\n");
-        assert!(!is_spared || output(score().gives_way()) == "0\n");
+        assert!(!is_oom_protected || output(score()) == "-5\n");
+        assert!(!is_oom_protected || output(score().gives_way()) == "0\n");
         let report = "ulimit -n; ulimit -c; nice; taskset -p $$ | sed 's/.*: //'; \
                       ulimit -Hn";
         let before = output(shell(report));
@@ -351,8 +351,8 @@ fn limits_and_scheduling_are_given_back() {
 
 /// The path is also right through a symbolic link, after a rename, from another directory, and after an exec.
 #[test]
-fn the_installed_program_is_where_this_one_was_called() {
-    const TEST: &str = "process::the_installed_program_is_where_this_one_was_called";
+fn installed_path_is_the_invoked_path() {
+    const TEST: &str = "process::installed_path_is_the_invoked_path";
     let own = || std::env::args().next().is_some_and(|name| name.ends_with("called"));
     if own() {
         sys::process::remember_program();
@@ -374,16 +374,16 @@ fn the_installed_program_is_where_this_one_was_called() {
         let again = Command::new(&called).name("called").args(["--exact", TEST]);
         panic!("{}", sys::process::replace(&again, std::os::fd::AsFd::as_fd(&message), &[]));
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Copy it in another process: otherwise a child of a concurrent test could inherit the copy's write descriptor, and
     // a file that is open for writing cannot be executed.
     let own_file = std::env::current_exe().unwrap();
-    let copy = format!("cp {} {}/program", own_file.display(), folder.path().display());
+    let copy = format!("cp {} {}/program", own_file.display(), directory.path().display());
     output(shell(&copy));
-    std::os::unix::fs::symlink("program", folder.path().join("called")).unwrap();
+    std::os::unix::fs::symlink("program", directory.path().join("called")).unwrap();
     for call in ["./called", "PATH=.:$PATH; called"] {
-        let script = format!("cd {} && {call} --exact {TEST}", folder.path().display());
-        let said = output(shell(&script));
-        assert!(said.contains("1 passed"), "{said}");
+        let script = format!("cd {} && {call} --exact {TEST}", directory.path().display());
+        let printed = output(shell(&script));
+        assert!(printed.contains("1 passed"), "{printed}");
     }
 }

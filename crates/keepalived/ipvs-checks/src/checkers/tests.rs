@@ -23,7 +23,7 @@ enum Step {
     Wait(u64),
 }
 
-fn any_order() -> impl Strategy<Value = Step> {
+fn any_step() -> impl Strategy<Value = Step> {
     let id = || 0..5_u64;
     prop_oneof![
         3 => (id(), any::<bool>(), 0..3_u32, any::<Option<bool>>())
@@ -66,11 +66,12 @@ impl Inner {
             .filter(|(_, running)| !running.check.kind.is_reported())
             .filter_map(|(id, running)| Some((running.poll_timeout()?, *id)))
             .collect();
-        assert_eq!(self.due, queued, "the queue holds who waits, to look or to be given up");
+        assert_eq!(self.due, queued, "the queue holds all pending probes and timeouts");
         for (id, running) in &self.checks {
-            let looks = running.probe.is_some();
-            let may = running.schedule.poll_timeout().is_none() && !running.schedule.is_suspended();
-            assert!(!looks || may, "{id:?} looks while it waits or is suspended");
+            let is_probing = running.probe.is_some();
+            let may_probe =
+                running.schedule.poll_timeout().is_none() && !running.schedule.is_suspended();
+            assert!(!is_probing || may_probe, "{id:?} is probing while it waits or is suspended");
         }
     }
 }
@@ -78,7 +79,7 @@ impl Inner {
 /// Checks the received events against the known state of each check, which is `None` before its first result.
 fn check_events(events: &mut UnboundedReceiver<Event>, known: &mut HashMap<CheckId, Option<bool>>) {
     while let Ok(event) = events.try_recv() {
-        let known = known.get_mut(&event.id).expect("nobody is heard of who was stopped");
+        let known = known.get_mut(&event.id).expect("a stopped check sends no events");
         match event.change {
             Change::Up(_) => assert_ne!(known.replace(true), Some(true), "{event:?}"),
             Change::Down { .. } => assert_ne!(known.replace(false), Some(false), "{event:?}"),
@@ -87,23 +88,23 @@ fn check_events(events: &mut UnboundedReceiver<Event>, known: &mut HashMap<Check
                 assert!((1..=of).contains(&number));
             }
             Change::Weight(_) => assert_eq!(*known, Some(true)),
-            Change::LocalFailure(failure) => panic!("nothing hinders: {failure}"),
+            Change::LocalFailure(failure) => panic!("unexpected local failure: {failure}"),
         }
     }
 }
 
-async fn obey(orders: Vec<Step>) {
+async fn run_steps(steps: Vec<Step>) {
     let (sender, mut events) = unbounded_channel();
     let checkers = Checkers::new(sender, Environment { seed: Some(5) });
     let mut known: HashMap<CheckId, Option<bool>> = HashMap::new();
-    let mut looks = HashMap::new();
-    for order in orders {
-        match order {
+    let mut run_counts = HashMap::new();
+    for step in steps {
+        match step {
             Step::Start { id, file, retry, resumed } => {
                 check_events(&mut events, &mut known);
                 checkers.start(spec(id, file, retry, resumed));
                 known.insert(CheckId(id), resumed);
-                looks.remove(&CheckId(id));
+                run_counts.remove(&CheckId(id));
             }
             Step::Stop(id) => {
                 check_events(&mut events, &mut known);
@@ -128,7 +129,7 @@ async fn obey(orders: Vec<Step>) {
             // A suspended check runs no probes. File checks are exempt, because their values are pushed.
             let inner = checkers.inner.borrow();
             let waits = status.suspended && !inner.checks[id].check.kind.is_reported();
-            let before = looks.insert(*id, (waits, status.runs));
+            let before = run_counts.insert(*id, (waits, status.runs));
             if let (Some((true, runs)), true) = (before, waits) {
                 assert_eq!(status.runs, runs);
             }
@@ -141,18 +142,18 @@ async fn obey(orders: Vec<Step>) {
     let before: Vec<u64> = waiting.iter().map(|id| runs(*id)).collect();
     sleep(Duration::from_millis(1_100)).await;
     for (id, before) in waiting.into_iter().zip(before) {
-        assert!(runs(id) > before, "{id:?} is forgotten");
+        assert!(runs(id) > before, "{id:?} did not run");
     }
 }
 
 proptest! {
     #[test]
-    fn orders_are_obeyed(orders in prop::collection::vec(any_order(), 1..60)) {
+    fn queue_and_events_stay_consistent_after_any_commands(steps in prop::collection::vec(any_step(), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .start_paused(true)
             .build()
             .expect("a runtime");
-        LocalSet::new().block_on(&runtime, obey(orders));
+        LocalSet::new().block_on(&runtime, run_steps(steps));
     }
 }

@@ -31,12 +31,12 @@ fn play(settings: Timing, start: Start, results: &str) -> String {
     let zero = Instant::now();
     let mut now = zero;
     let mut schedule = Schedule::new(settings, start, 0.5, now);
-    let mut told = String::new();
+    let mut trace = String::new();
     for result in results.chars() {
-        now = schedule.poll_timeout().expect("it waits for its next look");
-        let step = schedule.handle_timeout(now).expect("it is time to look");
+        now = schedule.poll_timeout().expect("the next probe is scheduled");
+        let step = schedule.handle_timeout(now).expect("the probe is due");
         let seconds = (now - zero).as_millis().div_ceil(100) as f64 / 10.0;
-        assert_eq!(schedule.poll_timeout(), None, "it looks");
+        assert_eq!(schedule.poll_timeout(), None, "a probe is running");
         now += Duration::from_millis(100);
         let verdict = match result {
             '!' => {
@@ -45,29 +45,29 @@ fn play(settings: Timing, start: Start, results: &str) -> String {
             }
             result => schedule.handle_result(result == '+', now),
         };
-        if !told.is_empty() {
-            told.push_str(", ");
+        if !trace.is_empty() {
+            trace.push_str(", ");
         }
-        write!(told, "{seconds}").unwrap();
+        write!(trace, "{seconds}").unwrap();
         if settings.steps > 1 {
-            write!(told, "/{step}").unwrap();
+            write!(trace, "/{step}").unwrap();
         }
-        told.push(result);
+        trace.push(result);
         match verdict {
-            Verdict::Up => told.push_str(" up"),
-            Verdict::Down { retries } => write!(told, " down after {retries}").unwrap(),
-            Verdict::Attempt { number } => write!(told, " attempt {number}").unwrap(),
+            Verdict::Up => trace.push_str(" up"),
+            Verdict::Down { retries } => write!(trace, " down after {retries}").unwrap(),
+            Verdict::Attempt { number } => write!(trace, " attempt {number}").unwrap(),
             Verdict::Same => {}
         }
     }
-    told
+    trace
 }
 
 const UP: Start = Start::Resumed { up: true };
 const DOWN: Start = Start::Resumed { up: false };
 
 #[test]
-fn looks_come_a_delay_loop_after_the_end_of_the_last() {
+fn probe_starts_delay_loop_after_the_previous_one_ends() {
     assert_eq!(play(settings(), Start::Fresh, "+++"), "0.1+ up, 4.2+, 8.3+");
 }
 
@@ -77,7 +77,7 @@ fn the_first_failure_ever_counts_at_once() {
 }
 
 #[test]
-fn with_alpha_the_first_failure_is_told_too() {
+fn with_alpha_the_first_failure_is_reported() {
     let settings = Timing { alpha: true, ..settings() };
     assert_eq!(play(settings, Start::Fresh, "-+"), "0.1- down after 0, 4.2+ up");
 }
@@ -115,7 +115,7 @@ fn some_checks_retry_while_down_too() {
 }
 
 #[test]
-fn urls_are_looked_at_in_turn() {
+fn urls_are_probed_in_turn() {
     let settings = Timing { steps: 3, ..settings() };
     assert_eq!(
         play(settings, Start::Fresh, "+++++"),
@@ -124,7 +124,7 @@ fn urls_are_looked_at_in_turn() {
 }
 
 #[test]
-fn a_url_that_fails_is_looked_at_again() {
+fn failed_url_is_probed_again() {
     let settings = Timing { steps: 3, ..settings() };
     assert_eq!(
         play(settings, UP, "+-+-++"),
@@ -133,7 +133,7 @@ fn a_url_that_fails_is_looked_at_again() {
 }
 
 #[test]
-fn all_urls_must_be_fine_to_come_up() {
+fn all_urls_must_pass_to_come_up() {
     let settings = Timing { steps: 3, ..settings() };
     assert_eq!(
         play(settings, DOWN, "+-+-+++"),
@@ -151,13 +151,13 @@ fn fast_recovery_does_not_wait_between_urls() {
 }
 
 #[test]
-fn scripts_are_looked_at_from_start_to_start() {
+fn script_delays_count_from_start_to_start() {
     let settings = Timing { from_start: true, ..settings() };
     assert_eq!(play(settings, UP, "++--+"), "0.1+, 4.1+, 8.1- attempt 1, 9.1- attempt 2, 10.1+");
 }
 
 #[test]
-fn a_script_that_overruns_begins_again_after_a_breath() {
+fn overrunning_script_restarts_after_a_short_pause() {
     let settings = Timing { from_start: true, ..settings() };
     let zero = Instant::now();
     let mut schedule = Schedule::new(settings, UP, 0.0, zero);
@@ -169,7 +169,7 @@ fn a_script_that_overruns_begins_again_after_a_breath() {
 }
 
 #[test]
-fn what_could_not_look_changes_nothing() {
+fn local_failure_keeps_the_state() {
     assert_eq!(
         play(settings(), UP, "-!--!+"),
         "0.1- attempt 1, 1.2!, 5.3- attempt 2, 6.4- down after 2, 10.5!, 14.6+ up"
@@ -177,13 +177,13 @@ fn what_could_not_look_changes_nothing() {
 }
 
 #[test]
-fn resuming_tells_only_changes() {
+fn resumed_check_reports_only_changes() {
     assert_eq!(play(settings(), UP, "++"), "0.1+, 4.2+");
     assert_eq!(play(settings(), DOWN, "--"), "0.1-, 4.2-");
 }
 
 #[test]
-fn the_first_look_is_somewhere_in_the_warm_up() {
+fn first_probe_is_within_the_warm_up() {
     let now = Instant::now();
     let settings = Timing { warmup: Duration::from_secs(10), ..settings() };
     let first =
@@ -196,7 +196,7 @@ fn the_first_look_is_somewhere_in_the_warm_up() {
 }
 
 #[test]
-fn suspended_it_does_not_look_and_keeps_its_state() {
+fn suspended_check_does_not_probe_and_keeps_its_state() {
     let now = Instant::now();
     let mut schedule = Schedule::new(settings(), UP, 0.0, now);
     schedule.suspend();
@@ -220,7 +220,7 @@ fn a_long_warm_up_does_not_delay_a_takeover() {
 }
 
 #[test]
-fn a_long_warm_up_does_not_begin_again_at_an_upgrade() {
+fn long_warm_up_does_not_restart_at_an_upgrade() {
     let now = Instant::now();
     let timing = Timing { warmup: Duration::from_secs(60), ..settings() };
     for start in [UP, DOWN] {
@@ -232,7 +232,7 @@ fn a_long_warm_up_does_not_begin_again_at_an_upgrade() {
 }
 
 #[test]
-fn a_look_that_was_suspended_does_not_count() {
+fn result_of_a_suspended_probe_is_ignored() {
     let now = Instant::now();
     let mut schedule = Schedule::new(Timing { retry: 0, ..settings() }, UP, 0.0, now);
     let at = schedule.poll_timeout().unwrap();
@@ -244,7 +244,7 @@ fn a_look_that_was_suspended_does_not_count() {
 }
 
 #[test]
-fn what_others_tell_counts_at_once() {
+fn reported_values_apply_without_retries() {
     let mut schedule = Schedule::new(settings(), Start::Fresh, 0.0, Instant::now());
     assert_eq!(schedule.handle_reported(true), Verdict::Up);
     assert_eq!(schedule.handle_reported(true), Verdict::Same);
@@ -269,7 +269,7 @@ fn enormous_delays_do_not_overflow() {
 }
 
 fn any_settings() -> impl Strategy<Value = Timing> {
-    let millis = |most: u64| (0..most).prop_map(Duration::from_millis);
+    let millis = |max: u64| (0..max).prop_map(Duration::from_millis);
     (
         (millis(5_000), 0..5_u32, millis(3_000), millis(5_000), any::<bool>()),
         (1..5_u32, any::<bool>(), any::<bool>(), any::<bool>()),
@@ -293,40 +293,40 @@ fn any_start() -> impl Strategy<Value = Start> {
 
 /// An operation on a schedule.
 #[derive(Clone, Copy, Debug)]
-enum Act {
-    Result { fine: bool, takes: u64 },
+enum Action {
+    Result { is_success: bool, takes: u64 },
     LocalFailure,
     Suspend,
     Resume(f64),
     Early,
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        4 => (any::<bool>(), 0..9_000_u64).prop_map(|(fine, takes)| Act::Result { fine, takes }),
-        1 => Just(Act::LocalFailure),
-        1 => Just(Act::Suspend),
-        2 => (0.0..1.0_f64).prop_map(Act::Resume),
-        1 => Just(Act::Early),
+        4 => (any::<bool>(), 0..9_000_u64).prop_map(|(is_success, takes)| Action::Result { is_success, takes }),
+        1 => Just(Action::LocalFailure),
+        1 => Just(Action::Suspend),
+        2 => (0.0..1.0_f64).prop_map(Action::Resume),
+        1 => Just(Action::Early),
     ]
 }
 
 proptest! {
     /// Compares the schedule with a simple model of its guarantees.
     #[test]
-    fn its_promises_hold(
+    fn schedule_matches_its_model(
         settings in any_settings(),
         start in any_start(),
-        acts in prop::collection::vec(any_act(), 1..80),
+        actions in prop::collection::vec(any_action(), 1..80),
     ) {
         let mut now = Instant::now();
         let mut schedule = Schedule::new(settings, start, 0.7, now);
-        let mut looking = false;
+        let mut is_probing = false;
         let mut failures_in_a_row = 0_u32;
-        let mut fine_in_a_row = 0_u32;
-        for act in acts {
+        let mut successes_in_a_row = 0_u32;
+        for action in actions {
             let before = schedule.state();
-            if !looking && let Some(at) = schedule.poll_timeout() {
+            if !is_probing && let Some(at) = schedule.poll_timeout() {
                 // A probe is never due immediately, and never later than the longest delay.
                 prop_assert!(at > now);
                 let longest = settings
@@ -335,7 +335,7 @@ proptest! {
                     .max(settings.warmup)
                     .max(Duration::from_millis(1));
                 prop_assert!(at - now <= longest);
-                if matches!(act, Act::Early) {
+                if matches!(action, Action::Early) {
                     let early = at - Duration::from_nanos(1);
                     prop_assert_eq!(schedule.handle_timeout(early), None);
                     continue;
@@ -344,31 +344,31 @@ proptest! {
                 let step = schedule.handle_timeout(now);
                 prop_assert!(step.is_some_and(|step| step < settings.steps));
                 prop_assert_eq!(schedule.handle_timeout(now), None);
-                looking = true;
+                is_probing = true;
             }
-            match act {
-                Act::Result { fine, takes } => {
+            match action {
+                Action::Result { is_success, takes } => {
                     now += Duration::from_millis(takes);
-                    let verdict = schedule.handle_result(fine, now);
-                    if !looking {
+                    let verdict = schedule.handle_result(is_success, now);
+                    if !is_probing {
                         prop_assert_eq!(verdict, Verdict::Same);
                         prop_assert_eq!(schedule.state(), before);
                         continue;
                     }
-                    looking = false;
-                    if fine {
+                    is_probing = false;
+                    if is_success {
                         failures_in_a_row = 0;
-                        fine_in_a_row += 1;
+                        successes_in_a_row += 1;
                     } else {
                         failures_in_a_row += 1;
-                        fine_in_a_row = 0;
+                        successes_in_a_row = 0;
                     }
                     let after = schedule.state();
                     match verdict {
                         Verdict::Up => {
                             prop_assert_ne!(before, State::Up);
                             prop_assert_eq!(after, State::Up);
-                            prop_assert!(fine_in_a_row >= settings.steps);
+                            prop_assert!(successes_in_a_row >= settings.steps);
                         }
                         Verdict::Down { retries } => {
                             prop_assert_ne!(before, State::Down);
@@ -390,21 +390,21 @@ proptest! {
                     if after == State::Up {
                         prop_assert!(failures_in_a_row <= settings.retry);
                     } else {
-                        prop_assert!(fine_in_a_row < settings.steps);
+                        prop_assert!(successes_in_a_row < settings.steps);
                     }
                 }
-                Act::LocalFailure => {
+                Action::LocalFailure => {
                     schedule.local_failure(now);
                     prop_assert_eq!(schedule.state(), before);
-                    looking = false;
+                    is_probing = false;
                 }
-                Act::Suspend => {
+                Action::Suspend => {
                     schedule.suspend();
-                    looking = false;
+                    is_probing = false;
                     prop_assert_eq!(schedule.poll_timeout(), None);
                     prop_assert_eq!(schedule.state(), before);
                 }
-                Act::Resume(spread) => {
+                Action::Resume(spread) => {
                     let waited_for = schedule.poll_timeout();
                     let suspended = schedule.is_suspended();
                     schedule.resume(spread, now);
@@ -413,7 +413,7 @@ proptest! {
                         prop_assert_eq!(schedule.poll_timeout(), waited_for);
                     }
                 }
-                Act::Early => {}
+                Action::Early => {}
             }
         }
     }

@@ -34,7 +34,7 @@ fn address(text: &str) -> SocketAddr {
 }
 
 #[test]
-fn a_check_looks_at_its_real_server() {
+fn check_targets_its_real_server() {
     let check = check("TCP_CHECK { }");
     assert_eq!(check.kind, CheckerKind::Tcp(Target::new(address("198.51.100.11:80"))));
     let schedule = check.schedule;
@@ -46,7 +46,7 @@ fn a_check_looks_at_its_real_server() {
 }
 
 #[test]
-fn where_and_whence_can_be_said() {
+fn destination_and_source_can_be_configured() {
     let check = check(
         "TCP_CHECK {\n connect_ip 2001:db8::7\n connect_port 81\n bindto 2001:db8::1\n \
          bind_port 99\n bind_if lo\n connect_timeout 2.5\n fwmark 5\n alpha\n}",
@@ -61,14 +61,14 @@ fn where_and_whence_can_be_said() {
 }
 
 #[test]
-fn our_address_of_the_other_family_is_left_out() {
+fn bindto_of_the_other_family_is_ignored() {
     assert_eq!(check("TCP_CHECK {\n bindto 2001:db8::1\n}"), check("TCP_CHECK { }"));
     let with = |line| check(&format!("TCP_CHECK {{\n connect_ip 2001:db8::7\n {line}\n}}"));
     assert_eq!(with("bindto 198.51.100.1"), with(""));
 }
 
 #[test]
-fn a_name_that_cannot_be_asked_for_is_left_out() {
+fn invalid_dns_name_is_ignored() {
     let with = |line| check(&format!("DNS_CHECK {{\n {line}\n}}"));
     assert_eq!(with("name .example.com"), with(""));
     assert_eq!(with("name example..com"), with(""));
@@ -113,7 +113,7 @@ fn urls_are_steps_and_inherit_the_virtual_host() {
 }
 
 #[test]
-fn hosts_of_a_mail_check_replace_the_server_unless_it_speaks_for_itself() {
+fn smtp_hosts_replace_the_server_unless_the_check_has_its_own_target() {
     let targets = |lines: &str| {
         let CheckerKind::Smtp(smtp) = check(lines).kind else { panic!("no SMTP_CHECK") };
         smtp.targets.iter().map(|target| target.to.to_string()).collect::<Vec<_>>()
@@ -140,7 +140,7 @@ fn scripts_run_from_start_to_start_and_need_a_script() {
 }
 
 #[test]
-fn a_file_check_has_its_weight_or_the_files() {
+fn file_check_weight_defaults_to_that_of_the_file() {
     let weight = |lines: &str| {
         let CheckerKind::File(file) = check(lines).kind else { panic!() };
         *file
@@ -152,7 +152,7 @@ fn a_file_check_has_its_weight_or_the_files() {
 
 /// Comments and positions in the file do not matter; everything else does.
 #[test]
-fn equal_words_are_equal_checks() {
+fn equal_settings_give_equal_checks() {
     let one = check("HTTP_GET {\n url {\n path /a\n status_code 200\n }\n retry 3\n}");
     let same = check("# moved\n\n HTTP_GET {\n retry 3\n url {\n path /a\n status_code 200\n }\n}");
     let other = check("HTTP_GET {\n url {\n path /a\n status_code 201\n }\n retry 3\n}");
@@ -164,7 +164,7 @@ fn equal_words_are_equal_checks() {
 
 /// `bind_port 80` is a common mistake for `connect_port`, and a local program may listen on that port.
 #[test]
-fn our_port_counts_only_with_our_address_as_2_2_7() {
+fn bind_port_is_ignored_without_bindto_as_2_2_7() {
     assert_eq!(check("TCP_CHECK {\n bind_port 80\n}"), check("TCP_CHECK { }"));
     assert_eq!(check("TCP_CHECK {\n bindto 2001:db8::1\n bind_port 80\n}"), check("TCP_CHECK { }"));
 }

@@ -57,13 +57,14 @@ fn main() -> ExitCode {
 type Test = (&'static str, fn());
 
 fn ip(arguments: &str) {
-    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is there");
+    let status =
+        Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
     assert!(status.success(), "ip {arguments}");
 }
 
 /// Rules of nftables, in the syntax of `nft -f`.
 fn nft(rules: &str) {
-    let status = Command::new("nft").arg(rules).status().expect("nftables is there");
+    let status = Command::new("nft").arg(rules).status().expect("nftables is installed");
     assert!(status.success(), "nft {rules}");
 }
 
@@ -74,7 +75,7 @@ fn run<T>(test: impl Future<Output = T>) -> T {
 }
 
 /// Probes every 50 ms, without retries and warm-up.
-fn often() -> Timing {
+fn fast_schedule() -> Timing {
     Timing {
         delay_loop: Duration::from_millis(50),
         retry: 0,
@@ -112,7 +113,7 @@ impl Watched {
     /// Waits for the next event.
     async fn change(&mut self) -> Change {
         let event = timeout(TEST_TIMEOUT, self.events.recv()).await.expect("an event in time");
-        let event = event.expect("the checks go on");
+        let event = event.expect("the checks are still running");
         assert_eq!(event.id, ID);
         event.change
     }
@@ -128,7 +129,7 @@ impl Watched {
     /// Expects the check to go down next, and returns the failure's text without its duration.
     async fn down(&mut self) -> String {
         match self.change().await {
-            Change::Down { failure, .. } => timeless(&failure.to_string()),
+            Change::Down { failure, .. } => without_duration(&failure.to_string()),
             other => panic!("{other:?} instead of down"),
         }
     }
@@ -138,19 +139,19 @@ impl Watched {
     }
 
     /// Waits for `count` more probes.
-    async fn looks(&self, count: u64) {
+    async fn await_probes(&self, count: u64) {
         let enough = self.runs() + count;
         let wait = async {
             while self.runs() < enough {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(TEST_TIMEOUT, wait).await.expect("looks in time");
+        timeout(TEST_TIMEOUT, wait).await.expect("probes in time");
     }
 }
 
 /// `connection refused by 127.0.0.1:80 after 3 ms` without its last part, which differs every time.
-fn timeless(text: &str) -> String {
+fn without_duration(text: &str) -> String {
     match text.rsplit_once(" after ") {
         // A script's timeout is a setting, not a measurement.
         Some(("timed out", _)) | None => text.to_owned(),

@@ -7,13 +7,13 @@ use keepalived_conf::model::checker::CheckerKind;
 use probe::Target;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::{Test, Watched, address, ip, nft, often, run};
+use crate::{Test, Watched, address, fast_schedule, ip, nft, run};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("ping_is_up_while_echoes_come", echoes_come),
-    ("ping_v6_works_alike", v6_works_alike),
-    ("ping_widens_the_group_range_and_puts_it_back", group_range),
-    ("ping_is_down_when_nobody_has_the_address", nobody_has_it),
+    ("ping_is_up_while_echo_replies_arrive", echo_replies),
+    ("ping_works_over_ipv6", ipv6),
+    ("ping_widens_the_group_range_and_restores_it", group_range),
+    ("ping_is_down_when_no_host_has_the_address", unassigned_address),
     ("ping_ignores_bindto_as_2_2_7", ignores_bindto),
     ("ping_is_up_in_spite_of_a_redirect", redirect),
 ];
@@ -24,9 +24,9 @@ fn ping(to: &str) -> CheckerKind {
     CheckerKind::Ping(Target { timeout: Duration::from_millis(200), ..Target::new(address(to)) })
 }
 
-fn echoes_come() {
+fn echo_replies() {
     run(async {
-        let mut check = Watched::new(ping("127.0.0.1:80"), often());
+        let mut check = Watched::new(ping("127.0.0.1:80"), fast_schedule());
         let success = check.up().await;
         assert!(success.to_string().starts_with("echo after "), "{success}");
         nft("table inet t { chain c { type filter hook input priority 0; \
@@ -37,9 +37,9 @@ fn echoes_come() {
     });
 }
 
-fn v6_works_alike() {
+fn ipv6() {
     run(async {
-        let mut check = Watched::new(ping("[::1]:80"), often());
+        let mut check = Watched::new(ping("[::1]:80"), fast_schedule());
         check.up().await;
         nft("table inet t { chain c { type filter hook input priority 0; \
              icmpv6 type echo-reply drop; }; }");
@@ -53,7 +53,7 @@ fn group_range() {
     let swapped = sys::sysctl::swap(RANGE, "1\t0");
     let changeable = testkit::privileged("a writable ping_group_range", swapped).is_some();
     run(async {
-        let mut check = Watched::new(ping("127.0.0.1:80"), often());
+        let mut check = Watched::new(ping("127.0.0.1:80"), fast_schedule());
         check.up().await;
         if changeable {
             let (_, group) = sys::users::own_ids();
@@ -66,7 +66,7 @@ fn group_range() {
     }
 }
 
-fn nobody_has_it() {
+fn unassigned_address() {
     // After a few ARP requests the kernel itself reports the neighbour as unreachable.
     ip("link add left type veth peer name right");
     ip("address add 198.51.100.1/24 dev left");
@@ -75,7 +75,7 @@ fn nobody_has_it() {
     run(async {
         let target =
             Target { timeout: Duration::from_secs(20), ..Target::new(address("198.51.100.9:80")) };
-        let mut check = Watched::new(CheckerKind::Ping(target), often());
+        let mut check = Watched::new(CheckerKind::Ping(target), fast_schedule());
         assert_eq!(check.down().await, "198.51.100.9:80 is unreachable: No route to host");
     });
 }
@@ -102,7 +102,7 @@ fn redirect() {
     });
     run(async {
         let target = Target::new(address("127.0.0.1:80"));
-        Watched::new(CheckerKind::Ping(target), often()).up().await;
+        Watched::new(CheckerKind::Ping(target), fast_schedule()).up().await;
     });
     network.join().unwrap();
 }
@@ -112,6 +112,6 @@ fn ignores_bindto() {
     run(async {
         let bind_address = Some(address("198.51.100.77:0").ip());
         let target = Target { bind_address, ..Target::new(address("127.0.0.1:80")) };
-        Watched::new(CheckerKind::Ping(target), often()).up().await;
+        Watched::new(CheckerKind::Ping(target), fast_schedule()).up().await;
     });
 }

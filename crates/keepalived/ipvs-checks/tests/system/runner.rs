@@ -10,19 +10,19 @@ use standfast_ipvs_checks::{Change, CheckId, CheckSpec, Checkers, Environment, S
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 
-use crate::{ID, Test, Watched, address, often, run};
+use crate::{ID, Test, Watched, address, fast_schedule, run};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("files_are_judged_when_told", files),
-    ("files_told_before_are_remembered", files_before),
-    ("files_are_judged_while_suspended", files_suspended),
-    ("sessions_are_judged_when_told", sessions),
-    ("suspended_checks_do_not_look", suspended),
+    ("file_values_apply_when_reported", files),
+    ("earlier_file_values_apply_to_new_checks", files_before),
+    ("file_values_apply_while_suspended", files_suspended),
+    ("session_states_apply_when_reported", sessions),
+    ("suspended_checks_do_not_probe", suspended),
     ("stopped_checks_are_silent", stopped),
-    ("resumed_checks_tell_changes_only", resumed),
-    ("a_replaced_check_begins_anew", replaced),
-    ("a_dropped_runner_looks_no_more", dropped),
-    ("a_soon_check_does_not_wait_for_a_late_one", soon_and_late),
+    ("resumed_checks_report_only_changes", resumed),
+    ("replaced_check_restarts", replaced),
+    ("dropped_runner_stops_probing", dropped),
+    ("early_check_does_not_wait_for_a_late_one", soon_and_late),
     ("without_descriptors_servers_stay_up", no_descriptors),
     ("hundreds_of_checks_keep_time", many),
 ];
@@ -39,7 +39,7 @@ fn file(weight: i32, reverse: bool) -> CheckerKind {
 
 fn files() {
     run(async {
-        let mut check = Watched::new(file(2, false), often());
+        let mut check = Watched::new(file(2, false), fast_schedule());
         assert_eq!(check.checkers.status(ID).unwrap().state, State::Unknown);
         check.checkers.file_value("other", 9);
         check.checkers.file_value("f", 3);
@@ -59,12 +59,12 @@ fn files() {
 
 fn files_before() {
     run(async {
-        let mut check = Watched::new(file(0, true), often());
+        let mut check = Watched::new(file(0, true), fast_schedule());
         check.checkers.file_value("f", 0);
         assert_eq!(check.down().await, "value 0, expected not 0");
         let again = Rc::new(Checker {
             kind: file(0, false),
-            schedule: often(),
+            schedule: fast_schedule(),
             log_all_failures: false,
             block: 0,
         });
@@ -80,7 +80,7 @@ fn files_before() {
 
 fn files_suspended() {
     run(async {
-        let mut check = Watched::new(file(0, false), often());
+        let mut check = Watched::new(file(0, false), fast_schedule());
         check.checkers.suspend(ID);
         check.checkers.file_value("f", 0);
         check.up().await;
@@ -93,7 +93,7 @@ fn files_suspended() {
 
 fn sessions() {
     run(async {
-        let mut check = Watched::new(CheckerKind::Bfd("s".into()), often());
+        let mut check = Watched::new(CheckerKind::Bfd("s".into()), fast_schedule());
         check.checkers.bfd_state("s", true);
         check.up().await;
         check.checkers.bfd_state("s", false);
@@ -110,7 +110,7 @@ fn sessions() {
 fn suspended() {
     run(async {
         let listener = TcpListener::bind(SERVER).unwrap();
-        let mut check = Watched::new(tcp(), often());
+        let mut check = Watched::new(tcp(), fast_schedule());
         check.up().await;
         check.checkers.suspend(ID);
         let status = check.checkers.status(ID).unwrap();
@@ -127,7 +127,7 @@ fn suspended() {
 
 fn stopped() {
     run(async {
-        let mut check = Watched::new(tcp(), often());
+        let mut check = Watched::new(tcp(), fast_schedule());
         check.checkers.stop(ID);
         check.checkers.stop(ID);
         sleep(Duration::from_millis(200)).await;
@@ -139,9 +139,9 @@ fn stopped() {
 fn resumed() {
     run(async {
         let listener = TcpListener::bind(SERVER).unwrap();
-        let mut check = Watched::started(tcp(), often(), Start::Resumed { up: true });
+        let mut check = Watched::started(tcp(), fast_schedule(), Start::Resumed { up: true });
         assert_eq!(check.checkers.status(ID).unwrap().state, State::Up);
-        check.looks(3).await;
+        check.await_probes(3).await;
         assert!(check.events.try_recv().is_err());
         drop(listener);
         check.down().await;
@@ -151,10 +151,10 @@ fn resumed() {
 fn replaced() {
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();
-        let mut check = Watched::new(tcp(), often());
+        let mut check = Watched::new(tcp(), fast_schedule());
         check.up().await;
-        check.looks(3).await;
-        let once = Timing { delay_loop: Duration::from_secs(10_000), ..often() };
+        check.await_probes(3).await;
+        let once = Timing { delay_loop: Duration::from_secs(10_000), ..fast_schedule() };
         let spec =
             Rc::new(Checker { kind: tcp(), schedule: once, log_all_failures: false, block: 0 });
         check.checkers.start(CheckSpec { id: ID, check: spec, start: Start::Fresh });
@@ -167,13 +167,13 @@ fn dropped() {
     run(async {
         let listener = TcpListener::bind(SERVER).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let mut check = Watched::new(tcp(), often());
+        let mut check = Watched::new(tcp(), fast_schedule());
         check.up().await;
         drop(check.checkers);
-        assert!(check.events.recv().await.is_none(), "nobody is left to tell");
+        assert!(check.events.recv().await.is_none(), "the event channel is closed");
         while listener.accept().is_ok() {}
         sleep(Duration::from_millis(200)).await;
-        assert!(listener.accept().is_err(), "nobody looks any more");
+        assert!(listener.accept().is_err(), "no more probes run");
     });
 }
 
@@ -182,13 +182,17 @@ fn soon_and_late() {
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();
         let hours = Duration::from_secs(10_000);
-        let late = Timing { delay_loop: hours, warmup: Duration::ZERO, ..often() };
+        let late = Timing { delay_loop: hours, warmup: Duration::ZERO, ..fast_schedule() };
         let mut check = Watched::new(tcp(), late);
         check.up().await;
         let next = check.checkers.status(ID).unwrap().next.unwrap();
         assert!(next > tokio::time::Instant::now() + hours / 2);
-        let soon =
-            Rc::new(Checker { kind: tcp(), schedule: often(), log_all_failures: false, block: 0 });
+        let soon = Rc::new(Checker {
+            kind: tcp(),
+            schedule: fast_schedule(),
+            log_all_failures: false,
+            block: 0,
+        });
         check.checkers.start(CheckSpec { id: CheckId(8), check: soon, start: Start::Fresh });
         let event = tokio::time::timeout(crate::TEST_TIMEOUT, check.events.recv()).await.unwrap();
         assert_eq!(event.unwrap().id, CheckId(8));
@@ -199,18 +203,20 @@ fn soon_and_late() {
 fn no_descriptors() {
     run(async {
         let _listener = TcpListener::bind(SERVER).unwrap();
-        let mut check = Watched::new(tcp(), often());
+        let mut check = Watched::new(tcp(), fast_schedule());
         check.up().await;
-        let mut hoard = Vec::new();
+        let mut open_files = Vec::new();
         while let Ok(file) = std::fs::File::open("/dev/null") {
-            hoard.push(file);
+            open_files.push(file);
         }
-        let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
+        let Change::LocalFailure(failure) = check.change().await else {
+            panic!("no local failure")
+        };
         assert!(failure.to_string().starts_with("cannot create a socket: "), "{failure}");
         let status = check.checkers.status(ID).unwrap();
         assert_eq!((status.state, status.failed), (State::Up, 0));
-        drop(hoard);
-        check.looks(2).await;
+        drop(open_files);
+        check.await_probes(2).await;
         assert!(check.events.try_recv().is_err());
     });
 }
@@ -223,7 +229,7 @@ fn many() {
         let (sender, mut events) = unbounded_channel();
         let checkers = Checkers::new(sender, Environment { seed: Some(3) });
         let warmup = Duration::from_millis(500);
-        let schedule = Timing { delay_loop: warmup, warmup, ..often() };
+        let schedule = Timing { delay_loop: warmup, warmup, ..fast_schedule() };
         let check = Rc::new(Checker { kind: tcp(), schedule, log_all_failures: false, block: 0 });
         for id in (0..CHECKS).map(CheckId) {
             checkers.start(CheckSpec { id, check: check.clone(), start: Start::Fresh });

@@ -15,20 +15,20 @@ use sys::script::ScriptCommand;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::{ID, TEST_TIMEOUT, Test, Watched, often, run};
+use crate::{ID, TEST_TIMEOUT, Test, Watched, fast_schedule, run};
 
 pub(crate) const TESTS: &[Test] = &[
     ("misc_exit_statuses_count", exit_statuses),
     ("misc_dynamic_exit_statuses_are_weights", weights),
     ("misc_timeouts_leak_no_weight", no_leak),
-    ("misc_weights_are_told_anew_after_a_crash", told_anew),
+    ("misc_weights_are_reported_again_after_a_crash", weight_after_restart),
     ("misc_a_late_script_is_ended_with_its_children", late_script),
-    ("misc_a_script_that_ignores_sigterm_is_killed", stubborn_script),
+    ("misc_a_script_that_ignores_sigterm_is_killed", ignores_sigterm),
     ("misc_a_stopped_check_ends_its_script", stopped_check),
-    ("misc_nothing_outlives_the_end", nothing_is_left),
-    ("misc_a_script_that_stays_away_fails", away),
-    ("misc_another_kind_of_failure_is_reported", away_for_good),
-    ("misc_without_descriptors_nobody_goes_down", no_descriptors),
+    ("misc_no_script_outlives_the_runner", nothing_is_left),
+    ("misc_a_missing_script_fails", missing_script),
+    ("misc_another_kind_of_failure_is_reported", missing_while_down),
+    ("misc_without_descriptors_no_server_goes_down", no_descriptors),
     ("misc_a_signal_is_a_failure", signal),
     ("misc_runs_as_its_user", user),
 ];
@@ -44,12 +44,12 @@ impl Script {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("check");
         let script = Self { directory, path };
-        script.says(body);
+        script.rewrite(body);
         script
     }
 
     /// Replaces the script atomically, for the next run.
-    fn says(&self, body: &str) {
+    fn rewrite(&self, body: &str) {
         let draft = self.directory.path().join("draft");
         std::fs::write(&draft, format!("#!/bin/sh\n{body}\n")).unwrap();
         std::fs::set_permissions(&draft, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -98,13 +98,13 @@ async fn gone(pid: &str) {
 fn exit_statuses() {
     let script = Script::new("exit 0");
     run(async {
-        let mut check = Watched::new(script.kind(false), often());
+        let mut check = Watched::new(script.kind(false), fast_schedule());
         assert_eq!(check.up().await.weight, None);
-        script.says("exit 1");
+        script.rewrite("exit 1");
         assert_eq!(check.down().await, "exit status 1, expected 0");
-        script.says("exit 0");
+        script.rewrite("exit 0");
         check.up().await;
-        script.says("exit 7");
+        script.rewrite("exit 7");
         assert_eq!(check.down().await, "exit status 7, expected 0");
     });
 }
@@ -112,20 +112,20 @@ fn exit_statuses() {
 fn weights() {
     let script = Script::new("exit 7");
     run(async {
-        let mut check = Watched::new(script.kind(true), often());
+        let mut check = Watched::new(script.kind(true), fast_schedule());
         assert_eq!(check.up().await.weight, Some(Weight::Set(5)));
         for (status, weight) in
             [(2, Some(Weight::Set(0))), (255, Some(Weight::Set(253))), (0, None)]
         {
-            script.says(&format!("exit {status}"));
+            script.rewrite(&format!("exit {status}"));
             match check.change().await {
                 Change::Weight(success) => assert_eq!(success.weight, weight, "{status}"),
                 other => panic!("{other:?}"),
             }
         }
-        script.says("exit 1");
+        script.rewrite("exit 1");
         assert_eq!(check.down().await, "exit status 1, expected 0 or 2-255");
-        script.says("exit 12");
+        script.rewrite("exit 12");
         assert_eq!(check.up().await.weight, Some(Weight::Set(10)));
     });
 }
@@ -137,37 +137,37 @@ fn no_leak() {
         let mut kind = script.kind(true);
         let CheckerKind::Misc(misc) = &mut kind else { unreachable!() };
         misc.timeout = Duration::from_secs(1);
-        let mut check = Watched::new(kind, often());
+        let mut check = Watched::new(kind, fast_schedule());
         for _ in 0..2 {
             assert_eq!(check.up().await.weight, Some(Weight::Set(5)));
-            script.says("exec sleep 60");
+            script.rewrite("exec sleep 60");
             assert_eq!(check.down().await, "timed out after 1 s");
-            script.says("exit 7");
+            script.rewrite("exit 7");
         }
         assert_eq!(check.up().await.weight, Some(Weight::Set(5)));
-        script.says("exit 0");
+        script.rewrite("exit 0");
         let Change::Weight(success) = check.change().await else { panic!("no new weight") };
         assert_eq!(success.weight, None);
     });
 }
 
 /// The previous process may have left another weight, so the weight is always reported again.
-fn told_anew() {
+fn weight_after_restart() {
     let script = Script::new("exit 0");
     run(async {
         let start = Start::Resumed { up: true };
-        let mut check = Watched::started(script.kind(true), often(), start);
-        let Change::Weight(success) = check.change().await else { panic!("no weight told") };
+        let mut check = Watched::started(script.kind(true), fast_schedule(), start);
+        let Change::Weight(success) = check.change().await else { panic!("no weight reported") };
         assert_eq!(success.weight, None);
-        check.looks(2).await;
-        assert!(check.events.try_recv().is_err(), "told once");
+        check.await_probes(2).await;
+        assert!(check.events.try_recv().is_err(), "reported only once");
     });
 }
 
 fn late_script() {
     let script = Script::new("sleep 60 & echo $$ $! >> $1/pids; wait");
     run(async {
-        let mut check = Watched::new(script.kind(false), often());
+        let mut check = Watched::new(script.kind(false), fast_schedule());
         assert_eq!(check.down().await, "timed out after 3 s");
         let pids = lines(&script.file("pids"), 1).await;
         for pid in pids[0].split(' ') {
@@ -176,10 +176,10 @@ fn late_script() {
     });
 }
 
-fn stubborn_script() {
+fn ignores_sigterm() {
     let script = Script::new("trap '' TERM; echo $$ >> $1/pids; while :; do sleep 1; done");
     run(async {
-        let mut check = Watched::new(script.kind(false), often());
+        let mut check = Watched::new(script.kind(false), fast_schedule());
         assert_eq!(check.down().await, "timed out after 3 s");
         gone(&lines(&script.file("pids"), 1).await[0]).await;
     });
@@ -188,7 +188,7 @@ fn stubborn_script() {
 fn stopped_check() {
     let script = Script::new("echo $$ >> $1/pids; exec sleep 60");
     run(async {
-        let check = Watched::new(script.kind(false), often());
+        let check = Watched::new(script.kind(false), fast_schedule());
         let pid = lines(&script.file("pids"), 1).await.remove(0);
         check.checkers.stop(ID);
         assert_eq!(check.checkers.status(ID), None);
@@ -197,18 +197,18 @@ fn stopped_check() {
 }
 
 fn nothing_is_left() {
-    let stubborn = Script::new("trap '' TERM; echo $$ >> $1/pids; while :; do sleep 1; done");
+    let script = Script::new("trap '' TERM; echo $$ >> $1/pids; while :; do sleep 1; done");
     // The script is killed if the caller waits for the end.
     run(async {
-        let check = Watched::new(stubborn.kind(false), often());
-        let pid = lines(&stubborn.file("pids"), 1).await.remove(0);
+        let check = Watched::new(script.kind(false), fast_schedule());
+        let pid = lines(&script.file("pids"), 1).await.remove(0);
         timeout(TEST_TIMEOUT, check.checkers.end()).await.unwrap();
         assert!(!Path::new("/proc").join(&pid).exists());
     });
     // It is also killed if the caller stops waiting.
     let pid = run(async {
-        let check = Watched::new(stubborn.kind(false), often());
-        let pid = lines(&stubborn.file("pids"), 2).await.remove(1);
+        let check = Watched::new(script.kind(false), fast_schedule());
+        let pid = lines(&script.file("pids"), 2).await.remove(1);
         let _ = timeout(Duration::from_millis(50), check.checkers.end()).await;
         pid
     });
@@ -218,31 +218,33 @@ fn nothing_is_left() {
 }
 
 /// One missed run is a warning, and the next one a failure.
-fn away() {
+fn missing_script() {
     let script = Script::new("exit 7");
     run(async {
-        let mut check = Watched::new(script.kind(true), often());
+        let mut check = Watched::new(script.kind(true), fast_schedule());
         check.up().await;
         std::fs::remove_file(&script.path).unwrap();
-        let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
+        let Change::LocalFailure(failure) = check.change().await else {
+            panic!("no local failure")
+        };
         let text = failure.to_string();
         assert!(text.starts_with("not started: ") && text.contains("does not exist"), "{text}");
         assert!(check.down().await.starts_with("not started: "));
-        script.says("exit 7");
+        script.rewrite("exit 7");
         check.up().await;
     });
 }
 
 /// A check that is already down reports whether it can run.
-fn away_for_good() {
+fn missing_while_down() {
     let script = Script::new("exit 1");
     run(async {
-        let mut check = Watched::new(script.kind(false), often());
+        let mut check = Watched::new(script.kind(false), fast_schedule());
         check.down().await;
         std::fs::remove_file(&script.path).unwrap();
         assert!(matches!(check.change().await, Change::LocalFailure(_)));
         assert!(check.down().await.starts_with("not started: "));
-        script.says("exit 1");
+        script.rewrite("exit 1");
         assert_eq!(check.down().await, "exit status 1, expected 0");
     });
 }
@@ -250,17 +252,19 @@ fn away_for_good() {
 fn no_descriptors() {
     let script = Script::new("exit 0");
     run(async {
-        let mut check = Watched::new(script.kind(false), often());
+        let mut check = Watched::new(script.kind(false), fast_schedule());
         check.up().await;
-        let mut hoard = Vec::new();
+        let mut open_files = Vec::new();
         while let Ok(file) = std::fs::File::open("/dev/null") {
-            hoard.push(file);
+            open_files.push(file);
         }
-        let Change::LocalFailure(failure) = check.change().await else { panic!("not hindered") };
+        let Change::LocalFailure(failure) = check.change().await else {
+            panic!("no local failure")
+        };
         assert!(failure.to_string().starts_with("not started: "), "{failure}");
         assert_eq!(check.checkers.status(ID).unwrap().state, State::Up);
-        drop(hoard);
-        check.looks(2).await;
+        drop(open_files);
+        check.await_probes(2).await;
         assert!(check.events.try_recv().is_err());
     });
 }
@@ -268,7 +272,10 @@ fn no_descriptors() {
 fn signal() {
     let script = Script::new("kill -SEGV $$");
     run(async {
-        assert_eq!(Watched::new(script.kind(false), often()).down().await, "killed by signal 11");
+        assert_eq!(
+            Watched::new(script.kind(false), fast_schedule()).down().await,
+            "killed by signal 11"
+        );
     });
 }
 
@@ -284,6 +291,6 @@ fn user() {
         let CheckerKind::Misc(misc) = &mut kind else { unreachable!() };
         misc.script.as_mut().unwrap().run_as =
             Some(Credentials { uid: 65_534, gid: 65_534, groups: Vec::new() });
-        Watched::new(kind, often()).up().await;
+        Watched::new(kind, fast_schedule()).up().await;
     });
 }

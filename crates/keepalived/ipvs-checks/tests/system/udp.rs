@@ -10,21 +10,21 @@ use probe::Target;
 use probe::udp::{Reply, Udp};
 use standfast_ipvs_checks::Start;
 
-use crate::{TEST_TIMEOUT, Test, Watched, address, ip, nft, often, run};
+use crate::{TEST_TIMEOUT, Test, Watched, address, fast_schedule, ip, nft, run};
 
 pub(crate) const TESTS: &[Test] = &[
     ("udp_without_reply_is_up_unless_refused", up_unless_refused),
     ("udp_without_reply_is_up_at_once_when_answered", up_when_answered),
     ("udp_sends_the_filler_or_the_payload", payloads),
-    ("udp_wants_its_reply", wants_its_reply),
+    ("udp_requires_a_matching_reply", required_reply),
     ("udp_takes_any_reply_where_no_pattern_is_given", any_reply),
-    ("udp_compares_as_far_as_reply_and_pattern_go", short_replies),
-    ("udp_is_down_when_nobody_replies", nobody_replies),
+    ("udp_compares_the_common_prefix_of_reply_and_pattern", short_replies),
+    ("udp_is_down_without_the_required_reply", no_reply),
     ("udp_is_down_without_a_route", no_route),
     ("udp_is_down_when_our_interface_drops_it", dropped),
-    ("udp_is_down_when_nobody_has_the_address", nobody_has_it),
-    ("udp_is_not_fooled_by_others", not_fooled),
-    ("udp_has_its_time_although_we_are_busy", busy),
+    ("udp_is_down_when_no_host_has_the_address", unassigned_address),
+    ("udp_ignores_replies_from_other_ports", other_senders),
+    ("udp_does_not_time_out_because_the_loop_is_busy", busy),
 ];
 
 const SERVER: &str = "127.0.0.1:8000";
@@ -35,7 +35,7 @@ fn udp(payload: Option<&[u8]>, reply: Option<Reply>) -> CheckerKind {
 }
 
 /// A check with the test's timeout, for replies that may be late on a busy machine.
-fn patient(reply: Option<Reply>) -> CheckerKind {
+fn long_timeout(reply: Option<Reply>) -> CheckerKind {
     within(TEST_TIMEOUT, None, reply)
 }
 
@@ -65,7 +65,7 @@ fn server(replies: &'static [&'static [u8]]) {
 fn up_unless_refused() {
     run(async {
         let socket = UdpSocket::bind(SERVER).unwrap();
-        let mut check = Watched::new(udp(None, None), often());
+        let mut check = Watched::new(udp(None, None), fast_schedule());
         assert_eq!(check.up().await.detail, "sent, not refused");
         drop(socket);
         assert_eq!(check.down().await, "connection refused by 127.0.0.1:8000");
@@ -77,7 +77,7 @@ fn up_unless_refused() {
 fn up_when_answered() {
     server(&[b"anything"]);
     run(async {
-        let mut check = Watched::new(patient(None), often());
+        let mut check = Watched::new(long_timeout(None), fast_schedule());
         assert_eq!(check.up().await.detail, "reply");
     });
 }
@@ -86,7 +86,7 @@ fn payloads() {
     let socket = UdpSocket::bind(SERVER).unwrap();
     let mut buffer = [0; 100];
     let mut sent = |payload: Option<&[u8]>| {
-        run(async { Watched::new(udp(payload, None), often()).up().await });
+        run(async { Watched::new(udp(payload, None), fast_schedule()).up().await });
         let length = socket.recv(&mut buffer).unwrap();
         buffer[..length].to_vec()
     };
@@ -95,10 +95,10 @@ fn payloads() {
     assert!(sent(Some(&[])).is_empty());
 }
 
-fn wants_its_reply() {
+fn required_reply() {
     server(&[b"aXc", b"aYcde", b"abcdef", b"abc", b"ab", b"abc", b"abd", b"abc", b""]);
     run(async {
-        let mut check = Watched::new(patient(abc()), often());
+        let mut check = Watched::new(long_timeout(abc()), fast_schedule());
         assert_eq!(check.up().await.detail, "reply of 3 bytes");
         assert_eq!(
             check.down().await,
@@ -118,9 +118,9 @@ fn any_reply() {
     server(&[&[7; 1400], b"", b"", b"", b""]);
     run(async {
         let reply = Some(Reply { pattern: Vec::new(), min_length: 0, max_length: 255 });
-        let mut check = Watched::new(patient(reply), often());
+        let mut check = Watched::new(long_timeout(reply), fast_schedule());
         assert_eq!(check.up().await.detail, "reply");
-        check.looks(2).await;
+        check.await_probes(2).await;
         assert!(check.events.try_recv().is_err(), "an empty one is a reply too");
     });
 }
@@ -129,7 +129,7 @@ fn short_replies() {
     server(&[b"a", b"ax", b"b", b"ab", b""]);
     run(async {
         let reply = Reply { min_length: 0, ..abc().unwrap() };
-        let mut check = Watched::new(patient(Some(reply)), often());
+        let mut check = Watched::new(long_timeout(Some(reply)), fast_schedule());
         assert_eq!(check.up().await.detail, "reply of 1 bytes");
         assert_eq!(check.down().await, "reply with 62 at byte 0, expected 61, from 127.0.0.1:8000");
         check.up().await;
@@ -138,20 +138,20 @@ fn short_replies() {
     });
 }
 
-fn nobody_replies() {
+fn no_reply() {
     server(&[]);
     run(async {
-        let mut check = Watched::new(udp(None, abc()), often());
+        let mut check = Watched::new(udp(None, abc()), fast_schedule());
         assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
     });
 }
 
 fn dropped() {
     let queue = Command::new("tc").args("qdisc add dev lo root pfifo limit 0".split(' ')).status();
-    assert!(queue.expect("iproute2 is there").success());
+    assert!(queue.expect("iproute2 is installed").success());
     run(async {
-        let said = Watched::new(udp(None, None), often()).down().await;
-        assert!(said.starts_with("127.0.0.1:8000 is unreachable: No buffer space"), "{said}");
+        let failure = Watched::new(udp(None, None), fast_schedule()).down().await;
+        assert!(failure.starts_with("127.0.0.1:8000 is unreachable: No buffer space"), "{failure}");
     });
 }
 
@@ -160,13 +160,13 @@ fn no_route() {
         let target = Target::new(address("198.51.100.9:53"));
         let kind = CheckerKind::Udp(Box::new(Udp { payload: None, reply: None, target }));
         assert_eq!(
-            Watched::new(kind, often()).down().await,
+            Watched::new(kind, fast_schedule()).down().await,
             "198.51.100.9:53 is unreachable: Network is unreachable"
         );
     });
 }
 
-fn nobody_has_it() {
+fn unassigned_address() {
     ip("link add left type veth peer name right");
     ip("address add 198.51.100.1/24 dev left");
     ip("link set left up");
@@ -176,27 +176,28 @@ fn nobody_has_it() {
             Target { timeout: Duration::from_secs(20), ..Target::new(address("198.51.100.9:53")) };
         let kind = CheckerKind::Udp(Box::new(Udp { payload: None, reply: None, target }));
         assert_eq!(
-            Watched::new(kind, often()).down().await,
+            Watched::new(kind, fast_schedule()).down().await,
             "198.51.100.9:53 is unreachable: No route to host"
         );
     });
 }
 
 /// A reply from another port is ignored; an ICMP error counts as a refusal.
-fn not_fooled() {
+fn other_senders() {
     let socket = UdpSocket::bind(SERVER).unwrap();
     thread::spawn(move || {
-        let stranger = UdpSocket::bind("127.0.0.1:8001").unwrap();
+        let other_socket = UdpSocket::bind("127.0.0.1:8001").unwrap();
         while let Ok((_, from)) = socket.recv_from(&mut [0; 100]) {
-            stranger.send_to(b"abc", from).unwrap();
+            other_socket.send_to(b"abc", from).unwrap();
         }
     });
     run(async {
-        let mut check = Watched::started(udp(None, abc()), often(), Start::Resumed { up: true });
+        let mut check =
+            Watched::started(udp(None, abc()), fast_schedule(), Start::Resumed { up: true });
         assert_eq!(check.down().await, "no response from 127.0.0.1:8000 within 0.2 s");
         nft("table inet t { chain c { type filter hook input priority 0; \
              udp dport 8000 reject with icmp admin-prohibited; }; }");
-        let mut check = Watched::new(udp(None, abc()), often());
+        let mut check = Watched::new(udp(None, abc()), fast_schedule());
         assert_eq!(check.down().await, "127.0.0.1:8000 is unreachable: No route to host");
     });
 }
@@ -212,7 +213,7 @@ fn busy() {
             }
         });
         let kind = within(Duration::from_millis(300), None, abc());
-        let mut check = Watched::new(kind, often());
+        let mut check = Watched::new(kind, fast_schedule());
         assert_eq!(check.up().await.detail, "reply of 3 bytes");
     });
 }

@@ -35,7 +35,7 @@ impl Core {
     /// the kernel is already up to date.
     pub(super) fn flush(&mut self) {
         for v in self.dirty.clone() {
-            self.settle_orders(v);
+            self.end_idle_drains(v);
             self.release_drained(v);
         }
         let mut keys = std::mem::take(&mut self.orphans);
@@ -98,22 +98,22 @@ impl Core {
             let sorry = vs.plan.sorry.as_deref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
             // After a start, the servers of an earlier daemon keep serving until the checks have decided the quorum.
-            let is_open = active && vs.may_start_up();
+            let is_quorum_pending = active && vs.may_start_up();
             let limits = limits(vs, key);
-            let written = LazyCell::new(|| written(vs, key));
+            let exact_ports = LazyCell::new(|| exact_ports(vs, key));
             for server in &vs.servers {
                 // A server that starts down (`alpha`) keeps its existing destination until its first result.
-                let undecided =
-                    server.may_get_clients() && (server.is_undecided() || is_open && server.alive);
+                let undecided = server.may_get_clients()
+                    && (server.is_undecided() || is_quorum_pending && server.alive);
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
-                let place = destination(key, server.address(), forwarding);
+                let target = destination(key, server.address(), forwarding);
                 // This server is configured for another port. A block of the same address takes precedence if it is
                 // configured for this port, has failed or has a reduced weight.
-                let stands_in = place.filter(|it| it.port() != server.address().port());
-                if stands_in.is_some_and(|it| written.contains(&it)) {
+                let other_port = target.filter(|it| it.port() != server.address().port());
+                if other_port.is_some_and(|it| exact_ports.contains(&it)) {
                     continue;
                 }
-                let limit = stands_in.and_then(|it| limits.get(&it));
+                let limit = other_port.and_then(|it| limits.get(&it));
                 let may_serve = server.alive || undecided;
                 if may_serve && limit.is_some_and(|limit| *limit < share(vs, server)) {
                     continue;
@@ -121,9 +121,9 @@ impl Core {
                 match vs.destination(server, active) {
                     Some(wanted) => add(&mut entry, key, server.address(), wanted),
                     None if undecided => {}
-                    None => leave_out(&mut entry, key, server.address(), forwarding),
+                    None => exclude_server(&mut entry, key, server.address(), forwarding),
                 }
-                if undecided && let Some(address) = place {
+                if undecided && let Some(address) = target {
                     entry.leave_undecided(address);
                 }
             }
@@ -132,20 +132,22 @@ impl Core {
             }
             keep_replaced(&mut entry, key, vs);
             let Some(sorry) = sorry else { continue };
-            if is_open && let Some(address) = destination(key, sorry.address, sorry.forwarding) {
+            if is_quorum_pending
+                && let Some(address) = destination(key, sorry.address, sorry.forwarding)
+            {
                 entry.hold_back(address);
             }
             if active || sorry.inhibit {
                 let weight = u32::from(active);
                 add(&mut entry, key, sorry.address, Destination::new(sorry.forwarding, weight));
             } else {
-                leave_out(&mut entry, key, sorry.address, sorry.forwarding);
+                exclude_server(&mut entry, key, sorry.address, sorry.forwarding);
             }
         }
         // These schedulers map each client address to a fixed server, and refuse clients whose
         // server has weight 0. With this flag they select another one.
-        let quiet = || entry.destinations().any(|(_, server)| server.weight == 0);
-        if matches!(entry.service.scheduler.as_str(), "sh" | "mh") && quiet() {
+        let has_zero_weight = || entry.destinations().any(|(_, server)| server.weight == 0);
+        if matches!(entry.service.scheduler.as_str(), "sh" | "mh") && has_zero_weight() {
             entry.service.flags.insert(SchedulerFlags::FLAG_1);
         }
         Some(entry)
@@ -153,7 +155,7 @@ impl Core {
 }
 
 /// The destinations of a service that have a `real_server` block with exactly their port.
-fn written(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
+fn exact_ports(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
     let own = |server: &RealServer| {
         let forwarding = vs.plan_of(server).settings.model.forwarding;
         destination(key, server.address(), forwarding).filter(|it| *it == server.address())
@@ -167,12 +169,12 @@ fn limits(vs: &VirtualServer, key: &ServiceKey) -> BTreeMap<SocketAddr, Share> {
     let mut limits = BTreeMap::new();
     for server in &vs.servers {
         let plan = vs.plan_of(server);
-        let is_changed = if server.alive { server.added(plan) != 0 } else { server.told_down };
-        if (is_changed || server.order.is_some())
-            && let Some(place) = destination(key, server.address(), plan.settings.model.forwarding)
+        let is_changed = if server.alive { server.added(plan) != 0 } else { server.reported_down };
+        if (is_changed || server.operator_override.is_some())
+            && let Some(target) = destination(key, server.address(), plan.settings.model.forwarding)
         {
             let share = share(vs, server);
-            limits.entry(place).and_modify(|least| *least = share.min(*least)).or_insert(share);
+            limits.entry(target).and_modify(|least| *least = share.min(*least)).or_insert(share);
         }
     }
     limits
@@ -182,14 +184,14 @@ fn limits(vs: &VirtualServer, key: &ServiceKey) -> BTreeMap<SocketAddr, Share> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Share {
     Failed,
-    OrderedOut,
+    RemovedByOverride,
     Weight(u32),
 }
 
 fn share(vs: &VirtualServer, server: &RealServer) -> Share {
-    match server.ordered() {
-        _ if !server.alive && server.told_down => Share::Failed,
-        Some(OverrideKind::Drained | OverrideKind::Disabled) => Share::OrderedOut,
+    match server.override_kind() {
+        _ if !server.alive && server.reported_down => Share::Failed,
+        Some(OverrideKind::Drained | OverrideKind::Disabled) => Share::RemovedByOverride,
         _ => Share::Weight(server.weight(vs.plan_of(server))),
     }
 }
@@ -210,7 +212,7 @@ fn keep_replaced(entry: &mut Entry, key: &ServiceKey, vs: &VirtualServer) {
 }
 
 /// Excludes a server that must not get clients now. A killed earlier daemon may have left it in the kernel's table.
-fn leave_out(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding: Forwarding) {
+fn exclude_server(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding: Forwarding) {
     if let Some(address) = destination(key, server, forwarding) {
         entry.exclude(address);
     }
@@ -220,14 +222,15 @@ fn leave_out(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding
 /// server, or ports that only NAT distinguishes): the higher weight applies.
 fn add(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, wanted: Destination) {
     let Some(address) = destination(key, server, wanted.forwarding) else { return };
-    let there = entry.get(&address).map(|there| there.weight);
+    let existing = entry.get(&address).map(|existing| existing.weight);
     // Add them in configuration order, like Keepalived, so that both send a client to the same server. `fo` and `ovf`
     // prefer the last one among equal weights.
-    let by_order = matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh" | "fo" | "ovf");
-    if there.is_none() && by_order {
+    let is_order_sensitive =
+        matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh" | "fo" | "ovf");
+    if existing.is_none() && is_order_sensitive {
         entry.put_next(address);
     }
-    if there.is_none_or(|weight| weight < wanted.weight) {
+    if existing.is_none_or(|weight| weight < wanted.weight) {
         entry.insert(address, wanted);
     }
 }

@@ -117,7 +117,7 @@ impl Core {
             core.update_quorum(v, !begun);
             core.touch(v);
         }
-        core.forget();
+        core.prune_memory();
         core.flush();
         core
     }
@@ -153,7 +153,7 @@ impl Core {
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         self.expire_overrides();
-        self.drains_due();
+        self.end_overdue_drains();
         self.flush();
     }
 
@@ -169,7 +169,7 @@ impl Core {
     /// The checks without a result that the queued outputs will start.
     pub(crate) fn new_checks(&self) -> impl Iterator<Item = &CheckRequest> {
         self.outputs.iter().filter_map(|output| match output {
-            Output::StartCheck(order) if order.resumed.is_none() => Some(order),
+            Output::StartCheck(request) if request.resumed.is_none() => Some(request),
             _ => None,
         })
     }
@@ -185,15 +185,24 @@ impl Core {
             let leaving = vs.dns.leaving.iter().map(|(address, it)| (*address, it.forwarding));
             for (server, forwarding) in draining.chain(leaving) {
                 // Skip destinations that belong to another block of this address, which keeps its clients.
-                let is_twins =
+                let belongs_to_other_block =
                     |at: SocketAddr| at != server && vs.servers.iter().any(|it| it.address() == at);
-                let place = |key: &ServiceKey| {
-                    Some((*key, destination(key, server, forwarding).filter(|at| !is_twins(*at))?))
+                let destination_in = |key: &ServiceKey| {
+                    Some((
+                        *key,
+                        destination(key, server, forwarding)
+                            .filter(|at| !belongs_to_other_block(*at))?,
+                    ))
                 };
                 list.push(Draining {
                     service: vs.plan.key.clone(),
                     server,
-                    destinations: vs.plan.services.iter().filter_map(|(k, _)| place(k)).collect(),
+                    destinations: vs
+                        .plan
+                        .services
+                        .iter()
+                        .filter_map(|(k, _)| destination_in(k))
+                        .collect(),
                 });
             }
         }
@@ -248,7 +257,7 @@ impl Core {
             self.owners.extend(vs.plan.services.iter().map(|(key, _)| (*key, v)));
             for server in &vs.servers {
                 self.checks.extend(server.checks.iter().map(|ck| (ck.id, (v, server.address()))));
-                let deadline = server.order.as_ref().and_then(|order| order.deadline());
+                let deadline = server.operator_override.as_ref().and_then(|it| it.deadline());
                 self.deadlines.extend(deadline.map(|at| (at, v, server.address())));
             }
         }
@@ -269,26 +278,26 @@ impl Core {
         v: usize,
         plan: u32,
         address: SocketAddr,
-        answer_weight: Option<u16>,
+        srv_weight: Option<u16>,
     ) -> RealServer {
         let vs = &self.virtual_servers[v];
         let checks = vs.plan.servers[plan as usize].checks.to_vec();
         let mut started = Vec::with_capacity(checks.len());
         for check in checks {
-            let known = self.memory.recall(address, check.question);
+            let known = self.memory.recall(address, check.fingerprint);
             started.push(self.start_check(v, address, check, known));
         }
         let mut server = RealServer {
             plan,
             endpoint: address.into(),
-            answer_weight,
+            srv_weight,
             alive: false,
-            told_down: false,
+            reported_down: false,
             is_new: true,
             is_last_resort: false,
             change: self.change(self.now, String::new()),
             checks: started.into_boxed_slice(),
-            order: None,
+            operator_override: None,
         };
         server.alive = server.checks_pass();
         server
@@ -403,7 +412,7 @@ impl Core {
             } else {
                 EventKind::CheckDown { check: keyword, failure: detail.clone() }
             };
-            self.tell_check(v, s, c, kind, passes, mail);
+            self.emit_check_event(v, s, c, kind, passes, mail);
         }
         match (up, changes) {
             (true, true) => self.server_up(v, s, UpCause::Check(keyword)),
@@ -411,7 +420,7 @@ impl Core {
                 let cause = DownCause::Check { check: keyword, failure: detail };
                 self.server_down(v, s, cause);
             }
-            (false, false) if first && !self.virtual_servers[v].servers[s].told_down => {
+            (false, false) if first && !self.virtual_servers[v].servers[s].reported_down => {
                 let cause = DownCause::Alpha { check: keyword, failure: detail };
                 self.server_down(v, s, cause);
             }
@@ -423,7 +432,7 @@ impl Core {
         self.update_quorum(v, !begun);
     }
 
-    /// Handles a check that cannot run. [`Self::settle_doubts`] decides what that means for its server.
+    /// Handles a check that cannot run. [`Self::resolve_unable_checks`] decides what that means for its server.
     fn check_unable(&mut self, v: usize, s: usize, c: usize, reason: String) {
         let check = &mut self.virtual_servers[v].servers[s].checks[c];
         if check.doubt == Doubt::None {
@@ -441,7 +450,7 @@ impl Core {
     }
 
     /// Checks that cannot run fail, unless the quorum needs their servers. They never empty the kernel's table.
-    pub(super) fn settle_doubts(&mut self, v: usize) {
+    pub(super) fn resolve_unable_checks(&mut self, v: usize) {
         let mut accepted = None;
         for s in 0..self.virtual_servers[v].servers.len() {
             let vs = &mut self.virtual_servers[v];
@@ -456,13 +465,13 @@ impl Core {
             if !server.alive && server.checks_pass() {
                 let cause = UpCause::Unable(check.plan.keyword());
                 self.server_up(v, s, cause);
-            } else if (server.alive || !server.told_down)
+            } else if (server.alive || !server.reported_down)
                 && let Some(c) = server.checks.iter().position(|it| in_doubt(it) && !it.up)
             {
                 let (check, failure) =
                     (server.checks[c].plan.keyword(), server.checks[c].detail.clone());
                 let kind = EventKind::CheckDown { check, failure: failure.clone() };
-                self.tell_check(v, s, c, kind, false, true);
+                self.emit_check_event(v, s, c, kind, false, true);
                 self.server_down(v, s, DownCause::Check { check, failure });
             }
         }
@@ -470,10 +479,11 @@ impl Core {
         let is_empty = accepted.is_some() && vs.weight() == 0;
         let mut has_changed = false;
         for server in &mut vs.servers {
-            let is = is_empty
+            let is_last_resort = is_empty
                 && !server.alive
                 && server.checks.iter().all(|it| it.up || it.doubt != Doubt::None);
-            has_changed |= std::mem::replace(&mut server.is_last_resort, is) != is;
+            has_changed |=
+                std::mem::replace(&mut server.is_last_resort, is_last_resort) != is_last_resort;
         }
         if has_changed {
             self.touch(v);
@@ -492,7 +502,7 @@ impl Core {
 
     /// Drops saved check states of removed servers, unless a pending DNS lookup may bring them
     /// back.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn prune_memory(&mut self) {
         let mut named = self.virtual_servers.iter().filter(|vs| vs.plan.named);
         let awaited =
             |vs: &VirtualServer| vs.plan.servers.iter().any(|server| self.is_awaited(server));
@@ -508,7 +518,7 @@ impl Core {
         let inhibit = vs.plan_of(&vs.servers[s]).settings.model.inhibit_on_failure;
         let server = &mut vs.servers[s];
         server.alive = true;
-        server.told_down = false;
+        server.reported_down = false;
         server.change = change;
         let kind = EventKind::ServerUp { cause, inhibit };
         let mut notice = self.server_notice(v, s, true);
@@ -526,9 +536,9 @@ impl Core {
         let inhibit = vs.plan_of(&vs.servers[s]).settings.model.inhibit_on_failure;
         let server = &mut vs.servers[s];
         server.alive = false;
-        let told = std::mem::replace(&mut server.told_down, true);
+        let was_reported = std::mem::replace(&mut server.reported_down, true);
         server.change = change;
-        let notice = (!told).then(|| self.server_notice(v, s, false));
+        let notice = (!was_reported).then(|| self.server_notice(v, s, false));
         self.event(v, Some(s), EventKind::ServerDown { cause, inhibit }, notice);
         self.touch(v);
     }
@@ -563,7 +573,7 @@ impl Core {
     }
 
     /// Emits an event about a check, with mail if `mail`.
-    fn tell_check(
+    fn emit_check_event(
         &mut self,
         v: usize,
         s: usize,
@@ -663,11 +673,11 @@ impl Core {
         for vs in &self.virtual_servers {
             let mut seen = HashSet::new();
             for server in &vs.servers {
-                assert!(seen.insert(server.address()), "{} is there twice", server.address());
+                assert!(seen.insert(server.address()), "{} appears twice", server.address());
                 assert_eq!(
                     server.alive,
                     server.checks_pass(),
-                    "{} by its checks",
+                    "the state of {} differs from its checks",
                     server.address()
                 );
                 let wanted = vs.destination(server, vs.is_sorry());
@@ -675,7 +685,7 @@ impl Core {
                     server.alive
                         || server.is_last_resort
                         || wanted.is_none_or(|wanted| wanted.weight == 0),
-                    "{} is down and weighs something",
+                    "{} is down but has a weight",
                     server.address()
                 );
             }
@@ -690,15 +700,12 @@ impl Core {
                 assert!(vs.up || have < most, "{} is down with {have}", vs.plan.name);
             }
         }
-        assert!(
-            self.dirty.is_empty() && self.orphans.is_empty(),
-            "something is not brought up to date"
-        );
+        assert!(self.dirty.is_empty() && self.orphans.is_empty(), "changes were not flushed");
         for (key, _) in &self.owners {
             assert_eq!(self.desired.get(key), self.entry(key).as_ref(), "{key}");
         }
         for (key, _) in self.desired.services() {
-            assert!(self.owners_of(key).next().is_some(), "{key} belongs to nobody");
+            assert!(self.owners_of(key).next().is_some(), "{key} has no virtual server");
         }
     }
 }
@@ -708,7 +715,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outputs_that_are_taken_leave_no_memory_behind() {
+    fn drained_output_queues_free_their_memory() {
         let mut core = Core::new(Plan::default(), &[], &[], Now::default());
         core.handle(Input::Stop { keep: false }, Now::default());
         assert_ne!(std::iter::from_fn(|| core.poll_output()).count(), 0);

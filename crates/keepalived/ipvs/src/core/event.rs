@@ -131,7 +131,7 @@ pub enum EventKind {
         quorum: Quorum,
     },
     /// An operator set a weight.
-    OrderedWeight {
+    WeightOverridden {
         weight: u32,
         /// The configured weight.
         configured: u32,
@@ -153,7 +153,7 @@ pub enum EventKind {
     /// The new configuration sets another weight than the operator's override, which stays active.
     OverrideConflict {
         /// The override, as text.
-        order: String,
+        description: String,
         /// The previous weight in the configuration.
         before: u32,
         /// The new weight in the configuration.
@@ -162,14 +162,10 @@ pub enum EventKind {
     /// A reload removed a server with an operator's override. A replacement with another name does not inherit it.
     OverrideDropped {
         /// The override, as text.
-        order: String,
+        description: String,
     },
     /// A DNS name resolves to other addresses.
-    NameChanged {
-        name: String,
-        added: Vec<SocketAddr>,
-        removed: Vec<SocketAddr>,
-    },
+    NameChanged { name: String, added: Vec<SocketAddr>, removed: Vec<SocketAddr> },
     /// A DNS lookup failed; the last good answer stays in use.
     NameFailed {
         lookup: Lookup,
@@ -178,9 +174,7 @@ pub enum EventKind {
         kept: usize,
     },
     /// A DNS lookup succeeded after failures.
-    NameFound {
-        lookup: Lookup,
-    },
+    NameFound { lookup: Lookup },
     /// Checks are suspended because the address is not on this host.
     ChecksSuspended,
     /// Checks are resumed because the address is on this host.

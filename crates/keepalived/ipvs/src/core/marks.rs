@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_keeps_its_mark_wherever_it_stands() {
+    fn group_keeps_its_mark_when_it_moves() {
         assert_eq!(marks(&[1, 2, 3], &MarkNumbers::new()), [1000, 1001, 1002]);
         let key = |name: &str| VsKey::Group { protocol: Protocol::Tcp, name: name.to_owned() };
         let earlier = MarkNumbers::from([(key("1"), 1000), (key("2"), 1001), (key("9"), 7)]);

@@ -17,16 +17,16 @@ use super::event::{EventKind, WeightCause};
 use super::io::Now;
 use super::key::VsKey;
 use super::matching::{Overrides, Selector};
-use super::plan::{MOST_WEIGHT, RsPlan, VsPlan};
+use super::plan::{MAX_WEIGHT, RsPlan, VsPlan};
 use super::server::{Override, OverrideKind, RealServer, VirtualServer};
-use super::snapshot::places;
+use super::snapshot::kernel_destinations;
 
 /// Tolerance for a deadline that is converted between the clocks again.
-const SAME_DEADLINE: Duration = Duration::from_millis(100);
+const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
 /// A TCP or SCTP drain ends after this long without an established connection.
-const CLOSING: Duration = Duration::from_secs(10);
+const CLOSING_TIME: Duration = Duration::from_secs(10);
 /// How long a server that left its DNS name may keep its connections.
-const FAREWELL: Duration = Duration::from_secs(3600);
+const MAX_LEAVING_TIME: Duration = Duration::from_secs(3600);
 
 /// The effects of new overrides on virtual servers.
 #[derive(Debug, Default)]
@@ -81,14 +81,14 @@ impl Core {
             {
                 let (block, address) = (vs.plan_of(server), server.address());
                 let Connections { active, inactive, .. } =
-                    count(&places(&vs.plan, address, block.settings.model.forwarding));
+                    count(&kernel_destinations(&vs.plan, address, block.settings.model.forwarding));
                 // Closed connections count until a drain has ended: some of them are only half closed.
-                let open = if closes(&vs.plan) && !server.is_draining() {
+                let open = if tracks_close(&vs.plan) && !server.is_draining() {
                     active
                 } else {
                     active + inactive
                 };
-                let (word, connections) = match server.ordered() {
+                let (word, connections) = match server.override_kind() {
                     Some(OverrideKind::Disabled) => ("MAINT", 0),
                     Some(OverrideKind::Drained) => ("DRAIN", 0),
                     Some(OverrideKind::Draining { .. }) => ("DRAIN", open),
@@ -148,9 +148,9 @@ impl Core {
             let server = &vs.servers[s];
             let effect =
                 self.overrides.effect(&vs.plan, vs.plan_of(server), Some(server.address()));
-            let ordered = self.override_for(&effect, server.ordered());
-            if ordered != server.ordered() {
-                self.carry_out(v, s, ordered);
+            let override_kind = self.override_for(&effect, server.override_kind());
+            if override_kind != server.override_kind() {
+                self.set_override(v, s, override_kind);
                 has_changed = true;
             }
         }
@@ -192,7 +192,7 @@ impl Core {
                     Some(OverrideKind::Draining { deadline: before, open, quiet }) => {
                         let is_same = before
                             .zip(deadline)
-                            .is_some_and(|(a, b)| a.abs_diff(b) < SAME_DEADLINE);
+                            .is_some_and(|(a, b)| a.abs_diff(b) < DEADLINE_TOLERANCE);
                         OverrideKind::Draining {
                             deadline: if is_same { before } else { deadline },
                             open,
@@ -203,18 +203,18 @@ impl Core {
                 })
             }
             Action::Disable => Some(OverrideKind::Disabled),
-            Action::Weight { weight } => weight.map(|it| OverrideKind::Weight(it.min(MOST_WEIGHT))),
+            Action::Weight { weight } => weight.map(|it| OverrideKind::Weight(it.min(MAX_WEIGHT))),
             Action::Enable => None,
         }
     }
 
     /// The indexes of the virtual servers with a key: several only if the configuration repeats it.
-    pub(super) fn places(&self, service: &VsKey) -> Vec<usize> {
+    pub(super) fn indexes_of(&self, service: &VsKey) -> Vec<usize> {
         let all = self.virtual_servers.iter().enumerate();
         all.filter(|(_, vs)| vs.plan.key == *service).map(|(v, _)| v).collect()
     }
 
-    fn carry_out(&mut self, v: usize, s: usize, ordered: Option<OverrideKind>) {
+    fn set_override(&mut self, v: usize, s: usize, override_kind: Option<OverrideKind>) {
         let now = self.now;
         let vs = &mut self.virtual_servers[v];
         let plan = Arc::clone(&vs.plan);
@@ -223,13 +223,16 @@ impl Core {
         let address = server.address();
         let before = server.weight(plan);
         let configured = server.configured(plan);
-        let earlier = server.order.as_deref().copied();
-        server.order = ordered.map(|order| Box::new(Override { order, since: now }));
+        let earlier = server.operator_override.as_deref().copied();
+        server.operator_override =
+            override_kind.map(|order| Box::new(Override { order, since: now }));
         if let Some(deadline) = earlier.and_then(|earlier| earlier.deadline()) {
             self.deadlines.remove(&(deadline, v, address));
         }
-        let kind = match ordered {
-            Some(OverrideKind::Weight(weight)) => EventKind::OrderedWeight { weight, configured },
+        let kind = match override_kind {
+            Some(OverrideKind::Weight(weight)) => {
+                EventKind::WeightOverridden { weight, configured }
+            }
             Some(OverrideKind::Draining { deadline, .. }) => {
                 self.deadlines.extend(deadline.map(|at| (at, v, address)));
                 let deadline =
@@ -246,14 +249,14 @@ impl Core {
     }
 
     /// Ends drains of servers that are not in the kernel's table: they have no connections.
-    pub(super) fn settle_orders(&mut self, v: usize) {
+    pub(super) fn end_idle_drains(&mut self, v: usize) {
         let count = self.virtual_servers.get(v).map_or(0, |vs| vs.servers.len());
         for s in 0..count {
             let vs = &self.virtual_servers[v];
             let server = &vs.servers[s];
-            let order = server.ordered();
-            let out = vs.destination(server, vs.is_sorry()).is_none();
-            if out && matches!(order, Some(OverrideKind::Draining { .. })) {
+            let kind = server.override_kind();
+            let is_removed = vs.destination(server, vs.is_sorry()).is_none();
+            if is_removed && matches!(kind, Some(OverrideKind::Draining { .. })) {
                 self.end_drain(v, s, 0);
             }
         }
@@ -263,7 +266,7 @@ impl Core {
     ///
     /// The others are UDP connections, and closed TCP and SCTP connections, which the kernel keeps
     /// for two minutes. A drain of TCP or SCTP therefore ends when there was no established
-    /// connection for [`CLOSING`], which is also the time for half-closed connections to finish.
+    /// connection for [`CLOSING_TIME`], which is also the time for half-closed connections to finish.
     pub(super) fn connections(
         &mut self,
         service: &VsKey,
@@ -272,13 +275,13 @@ impl Core {
         inactive: u64,
     ) {
         let now = self.now.mono;
-        for v in self.places(service) {
+        for v in self.indexes_of(service) {
             let vs = &mut self.virtual_servers[v];
-            let closes = closes(&vs.plan);
+            let tracks_close = tracks_close(&vs.plan);
             if let Some(leaving) = vs.dns.leaving.get_mut(&address) {
-                let quiet = closed_for(&mut leaving.quiet, closes && active == 0, now);
-                let late = now.saturating_sub(leaving.since) >= FAREWELL;
-                if active.saturating_add(inactive) == 0 || quiet >= CLOSING || late {
+                let quiet = closed_for(&mut leaving.quiet, tracks_close && active == 0, now);
+                let late = now.saturating_sub(leaving.since) >= MAX_LEAVING_TIME;
+                if active.saturating_add(inactive) == 0 || quiet >= CLOSING_TIME || late {
                     vs.dns.leaving.remove(&address);
                     self.touch(v);
                 }
@@ -288,22 +291,22 @@ impl Core {
                 continue;
             };
             let Some(Override { order: OverrideKind::Draining { open, quiet, .. }, .. }) =
-                vs.servers[s].order.as_deref_mut()
+                vs.servers[s].operator_override.as_deref_mut()
             else {
                 continue;
             };
             let count = active.saturating_add(inactive);
             // Closing connections are not interrupted by the deadline: they have ended.
-            *open = Some(if closes { active } else { count });
-            let quiet = closed_for(quiet, closes && active == 0, now);
-            if count == 0 || quiet >= CLOSING {
+            *open = Some(if tracks_close { active } else { count });
+            let quiet = closed_for(quiet, tracks_close && active == 0, now);
+            if count == 0 || quiet >= CLOSING_TIME {
                 self.end_drain(v, s, 0);
             }
         }
     }
 
     /// Ends drains whose deadline has passed.
-    pub(super) fn drains_due(&mut self) {
+    pub(super) fn end_overdue_drains(&mut self) {
         while let Some(&(deadline, v, address)) = self.deadlines.first() {
             if deadline > self.now.mono {
                 return;
@@ -313,7 +316,7 @@ impl Core {
             let Some(s) = vs.servers.iter().position(|rs| rs.address() == address) else {
                 continue;
             };
-            if let Some(OverrideKind::Draining { open, .. }) = vs.servers[s].ordered() {
+            if let Some(OverrideKind::Draining { open, .. }) = vs.servers[s].override_kind() {
                 self.end_drain(v, s, open.unwrap_or(0));
             }
         }
@@ -324,12 +327,12 @@ impl Core {
         let now = self.now;
         let server = &mut self.virtual_servers[v].servers[s];
         let drained = Box::new(Override { order: OverrideKind::Drained, since: now });
-        let Some(order) = server.order.replace(drained) else {
-            server.order = None;
+        let Some(previous) = server.operator_override.replace(drained) else {
+            server.operator_override = None;
             return;
         };
         let address = server.address();
-        if let Some(deadline) = order.deadline() {
+        if let Some(deadline) = previous.deadline() {
             self.deadlines.remove(&(deadline, v, address));
         }
         self.event(v, Some(s), EventKind::DrainFinished { left }, None);
@@ -338,7 +341,7 @@ impl Core {
 }
 
 /// Whether the kernel sees when a virtual server's connections close.
-fn closes(plan: &VsPlan) -> bool {
+fn tracks_close(plan: &VsPlan) -> bool {
     matches!(plan.protocol, Some(Protocol::Tcp | Protocol::Sctp))
 }
 

@@ -11,10 +11,10 @@ use keepalived_conf::model::{Command, Family, Model};
 use netlink::ipvs::{self, Forwarding, Protocol, ServiceKey};
 use sorting::Arrange as _;
 
+use super::fingerprint::fingerprint;
 use super::io::Lookup;
 use super::key::{RsKey, VsKey};
 use super::marks::{MarkNumbers, Marker, Marking};
-use super::question::question;
 
 /// Identifies a script that the caller resolved. An id must stand for the same command as long as
 /// any plan uses it, and equal commands must have equal ids.
@@ -22,7 +22,7 @@ use super::question::question;
 pub struct ScriptId(pub u32);
 
 /// Maximum number of kernel services per virtual server: a group's ranges can be large.
-pub const MOST_SERVICES: usize = 65_536;
+pub const MAX_SERVICES: usize = 65_536;
 
 /// All virtual servers.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -69,13 +69,13 @@ pub struct VsPlan {
     pub model: model::VirtualServer,
     /// Whether this can be reused for an equal block of a later configuration: it has no scripts
     /// and no notes.
-    pub lasting: bool,
+    pub is_reusable: bool,
 }
 
 impl VsPlan {
     /// Whether weight 0 moves a server's clients to other servers. With persistence they keep opening connections to
     /// it, and the `dh` scheduler refuses them.
-    pub(super) fn may_leave(&self) -> bool {
+    pub(super) fn can_drain_by_weight(&self) -> bool {
         let services = self.services.iter().map(|(_, service)| service);
         services.clone().all(|it| it.persistence.is_none() && it.scheduler != "dh")
     }
@@ -102,7 +102,7 @@ pub struct RsPlan {
     /// `weight`
     pub weight: u32,
     /// No weight is configured: an SRV record's applies.
-    pub weight_open: bool,
+    pub has_default_weight: bool,
     /// Other settings, shared with similar servers.
     pub settings: Arc<RsSettings>,
     /// Its checks, shared with similar servers.
@@ -122,7 +122,7 @@ pub struct RsSettings {
 
 /// A check of a `real_server` block. A reload keeps a running check if at most `alpha` differs,
 /// which matters only initially. If only its schedule differs, it is restarted with its state
-/// ([`Self::question`]).
+/// ([`Self::fingerprint`]).
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckPlan {
     /// Its type, settings and schedule.
@@ -131,7 +131,7 @@ pub struct CheckPlan {
     pub script: Option<ScriptId>,
     /// A hash of what it checks: equal for checks whose results are interchangeable, whatever their
     /// schedule, timeouts and logging.
-    pub question: u64,
+    pub fingerprint: u64,
 }
 
 impl CheckPlan {
@@ -159,7 +159,7 @@ pub struct Planner<'a, S> {
     plan: Plan,
     script: S,
     /// Whether the current virtual server has scripts.
-    asked: bool,
+    has_scripts: bool,
     /// Index of the first virtual server of each service.
     owners: HashMap<ServiceKey, usize>,
     /// Groups by name, with the number of virtual servers that use them so far.
@@ -181,7 +181,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             groups.entry(&*group.name.text).or_insert((group, 0));
         }
         let marker = Marker::new(&model.global.firewall, marks);
-        Self { plan, script, asked: false, owners: HashMap::new(), groups, marker }
+        Self { plan, script, has_scripts: false, owners: HashMap::new(), groups, marker }
     }
 
     /// Reserves memory for this many virtual servers.
@@ -197,7 +197,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
     }
 
     /// Adds the next virtual server by reusing its earlier plan, if all other settings are the
-    /// same: see [`VsPlan::lasting`].
+    /// same: see [`VsPlan::is_reusable`].
     pub fn keep(&mut self, plan: Arc<VsPlan>) {
         self.join(plan);
     }
@@ -207,11 +207,11 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
     }
 
     fn join(&mut self, vs: Arc<VsPlan>) {
-        let place = self.plan.virtual_servers.len();
+        let index = self.plan.virtual_servers.len();
         for (service, _) in &vs.services {
-            let first = *self.owners.entry(*service).or_insert(place);
+            let first = *self.owners.entry(*service).or_insert(index);
             // A group may contain an address twice, which is handled already.
-            if first != place {
+            if first != index {
                 self.plan.notes.push(format!(
                     "{service} belongs to the virtual servers {} and {}: their real servers are \
                      merged, and the settings of the first apply",
@@ -223,13 +223,13 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
     }
 
     fn resolve(&mut self, command: Option<&Command>) -> Option<ScriptId> {
-        self.asked |= command.is_some();
+        self.has_scripts |= command.is_some();
         (self.script)(command?)
     }
 
     fn virtual_server(&mut self, mut server: model::VirtualServer) -> VsPlan {
-        self.asked = false;
-        let noted = self.plan.notes.len();
+        self.has_scripts = false;
+        let note_count = self.plan.notes.len();
         let reals = std::mem::take(&mut server.real_servers);
         let transport = server.protocol;
         let key = match &server.service {
@@ -308,8 +308,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             suspend_without: suspend.then(|| self.local_addresses(&server)),
             named: servers.iter().any(|server| server.lookup.is_some()),
             // The number in the name of a group's virtual server depends on earlier ones.
-            lasting: !self.asked
-                && noted == self.plan.notes.len()
+            is_reusable: !self.has_scripts
+                && note_count == self.plan.notes.len()
                 && !matches!(key, VsKey::Group { .. }),
             servers,
             model: server,
@@ -376,27 +376,27 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         let entries = self.group(group);
         let mut keys: BTreeMap<ServiceKey, usize> = BTreeMap::new();
         let mut add = |key| {
-            let place = keys.len();
-            keys.entry(key).or_insert(place);
-            keys.len() < MOST_SERVICES
+            let index = keys.len();
+            keys.entry(key).or_insert(index);
+            keys.len() < MAX_SERVICES
         };
         for entry in entries {
-            let room = match entry {
+            let has_room = match entry {
                 GroupEntry::FwMark { mark, family } => {
                     add(ServiceKey::mark(family.unwrap_or(own_family), *mark))
                 }
                 GroupEntry::Addresses { first, last, port } => addresses(*first, *last)
                     .all(|ip| add(ServiceKey::address(transport, (ip, *port).into()))),
             };
-            if !room {
+            if !has_room {
                 self.plan.notes.push(format!(
-                    "{name} has more than {MOST_SERVICES} addresses; the rest are ignored"
+                    "{name} has more than {MAX_SERVICES} addresses; the rest are ignored"
                 ));
                 break;
             }
         }
         let mut keys: Vec<_> = keys.into_iter().collect();
-        keys.arrange_by_key(|(_, place)| *place);
+        keys.arrange_by_key(|(_, index)| *index);
         keys.into_iter().map(|(key, _)| key).collect()
     }
 
@@ -437,8 +437,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         // Only NAT can change the port; a service by mark has no port.
         let marked = matches!(server.service, Service::FwMark(_));
         let port = if marked && real.forwarding != Forwarding::Nat { 0 } else { real.port };
-        let nowhere = Host::Address(Ipv4Addr::UNSPECIFIED.into());
-        let key = RsKey { host: std::mem::replace(&mut real.host, nowhere), port };
+        let unspecified = Host::Address(Ipv4Addr::UNSPECIFIED.into());
+        let key = RsKey { host: std::mem::replace(&mut real.host, unspecified), port };
         real.port = 0;
         let weight = real.weight.take();
         let mut checks = Vec::with_capacity(real.checkers.len());
@@ -454,8 +454,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         RsPlan {
             key,
             lookup,
-            weight: weight.unwrap_or(1).min(MOST_WEIGHT),
-            weight_open: weight.is_none(),
+            weight: weight.unwrap_or(1).min(MAX_WEIGHT),
+            has_default_weight: weight.is_none(),
             settings: shared(settings, before.map(|before| &before.settings)),
             checks: shared(checks, before.map(|before| &before.checks)),
         }
@@ -466,12 +466,15 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         if let CheckerKind::Misc(misc) = &checker.kind {
             command = self.resolve(Some(&misc.command));
         }
-        let question = known.map_or(0, |known| known.question);
-        let mut plan = CheckPlan { script: command, question, checker };
+        let mut plan = CheckPlan {
+            script: command,
+            fingerprint: known.map_or(0, |known| known.fingerprint),
+            checker,
+        };
         if let Some(known) = known.filter(|known| ***known == plan) {
             return Arc::clone(known);
         }
-        plan.question = self::question(&plan.checker.kind);
+        plan.fingerprint = fingerprint(&plan.checker.kind);
         Arc::new(plan)
     }
 }
@@ -485,7 +488,7 @@ fn shared<T: PartialEq>(new: T, known: Option<&Arc<T>>) -> Arc<T> {
 }
 
 /// Maximum weight in the kernel.
-pub const MOST_WEIGHT: u32 = i32::MAX as u32;
+pub const MAX_WEIGHT: u32 = i32::MAX as u32;
 
 fn sorry_plan(
     sorry: &model::SorryServer,
@@ -509,12 +512,12 @@ fn sorry_plan(
 }
 
 /// The length of `[255.255.255.255]:sctp:65535`.
-const NAME: usize = 28;
+const MAX_NAME_LEN: usize = 28;
 
 /// The name of a real server in logs and FIFO lines: `[10.0.0.2]:tcp:80`, `[10.0.0.2]:none:80`.
 pub(super) fn server_name(server: SocketAddr, protocol: Option<Protocol>) -> String {
     let protocol = protocol.map_or("none", Protocol::word);
-    let mut name = String::with_capacity(NAME);
+    let mut name = String::with_capacity(MAX_NAME_LEN);
     // Writing to a String cannot fail.
     let _ = write!(name, "[{}]:{protocol}:{}", server.ip(), server.port());
     name

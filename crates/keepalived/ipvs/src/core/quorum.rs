@@ -17,7 +17,7 @@ impl Core {
     /// ([`Core::awaits_results`]): otherwise a start or reload could briefly activate the sorry
     /// server, or report a quorum that is lost at once.
     pub(super) fn update_quorum(&mut self, v: usize, initial: bool) {
-        self.settle_doubts(v);
+        self.resolve_unable_checks(v);
         let vs = &self.virtual_servers[v];
         let awaited = self.awaits_results(vs);
         if awaited && !vs.begun {
@@ -38,19 +38,19 @@ impl Core {
         if !awaited {
             vs.servers.iter_mut().for_each(|server| server.is_new = false);
         }
-        let relieved = !awaited && !std::mem::take(&mut vs.dns.replaced).is_empty();
+        let released_replaced = !awaited && !std::mem::take(&mut vs.dns.replaced).is_empty();
         vs.dns.free_if_empty();
         if gained {
             vs.up = true;
             vs.starting = false;
-            self.tell_quorum(v, Quorum { have: reached, ..needed }, true);
+            self.emit_quorum_event(v, Quorum { have: reached, ..needed }, true);
         } else if lost {
             vs.up = false;
-            self.tell_quorum(v, needed, false);
+            self.emit_quorum_event(v, needed, false);
         } else if initial && vs.is_sorry() && vs.shown_sorry.is_none() {
-            self.tell_quorum(v, needed, false);
+            self.emit_quorum_event(v, needed, false);
         }
-        if self.tell_sorry(v) || first || gained || lost || relieved {
+        if self.emit_sorry_events(v) || first || gained || lost || released_replaced {
             self.touch(v);
         }
     }
@@ -67,7 +67,7 @@ impl Core {
                 && vs.servers.iter().any(|server| server.checks.iter().any(file))
     }
 
-    fn tell_quorum(&mut self, v: usize, needed: Quorum, up: bool) {
+    fn emit_quorum_event(&mut self, v: usize, needed: Quorum, up: bool) {
         let kind = if up { EventKind::QuorumGained(needed) } else { EventKind::QuorumLost(needed) };
         let cause = if needed.initial { QuorumCause::Starting } else { QuorumCause::Changed };
         let notice = self.service_notice(v, up, cause, needed.have);
@@ -79,7 +79,7 @@ impl Core {
     }
 
     /// Emits events if the sorry server's use changed. Returns whether it did.
-    fn tell_sorry(&mut self, v: usize) -> bool {
+    fn emit_sorry_events(&mut self, v: usize) -> bool {
         let vs = &mut self.virtual_servers[v];
         let sorry = vs.plan.sorry.as_ref().filter(|_| vs.is_sorry());
         let sorry = sorry.map(|sorry| (sorry.name.clone(), sorry.inhibit));

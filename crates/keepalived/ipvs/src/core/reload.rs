@@ -47,7 +47,7 @@ impl Core {
         let before = old.len();
         // If an index changes, everything saved by index is invalid.
         let mut moved = plan.virtual_servers.len() < before;
-        let mut owned_anew = false;
+        let mut owners_changed = false;
         let mut changed = Vec::new();
         self.dirty.clear();
         for (n, new) in plan.virtual_servers.into_iter().enumerate() {
@@ -56,19 +56,19 @@ impl Core {
             match v.and_then(|v| old[v].take()) {
                 Some(vs) if Arc::ptr_eq(&vs.plan, &new) || vs.plan == new => {
                     self.virtual_servers.push(vs);
-                    self.tell_conflicts(n);
+                    self.report_conflicts(n);
                 }
                 Some(vs) => {
                     let keys = |plan: &VsPlan| plan.services.iter().map(|(key, _)| *key).collect();
                     let (had, has): (Vec<_>, Vec<_>) = (keys(&vs.plan), keys(&new));
-                    owned_anew |= had != has;
+                    owners_changed |= had != has;
                     self.orphans.extend(vs.plan.services.iter().map(|(key, _)| *key));
                     self.virtual_servers.push(vs);
                     self.change_virtual_server(n, new);
                     changed.push(n);
                 }
                 None => {
-                    owned_anew = true;
+                    owners_changed = true;
                     self.add_service(new, None, true);
                     changed.push(n);
                 }
@@ -81,14 +81,14 @@ impl Core {
         if moved {
             self.unsaved.extend(0..self.virtual_servers.len());
         }
-        if moved || owned_anew {
+        if moved || owners_changed {
             self.index();
         }
         for v in changed {
             self.unsaved.insert(v);
             self.update_quorum(v, true);
         }
-        self.forget();
+        self.prune_memory();
     }
 
     /// Saves the check states of a virtual server: its servers may reappear elsewhere.
@@ -104,14 +104,14 @@ impl Core {
     fn remove_virtual_server(&mut self, v: usize, is_repeated: bool) {
         self.event(v, None, EventKind::VirtualServerRemoved, None);
         while !self.virtual_servers[v].servers.is_empty() {
-            self.tell_dropped(v, 0);
+            self.report_dropped_override(v, 0);
             self.remove_server(v, 0, false);
         }
         let gone = &self.virtual_servers[v];
-        let serves_on = |it: &VirtualServer| {
+        let still_serves = |it: &VirtualServer| {
             it.up && it.plan.key == gone.plan.key && it.plan.name == gone.plan.name
         };
-        if gone.up && !(is_repeated && self.virtual_servers[..v].iter().any(serves_on)) {
+        if gone.up && !(is_repeated && self.virtual_servers[..v].iter().any(still_serves)) {
             self.virtual_server_down(v, false);
         }
     }
@@ -130,7 +130,7 @@ impl Core {
                     let (address, forwarding) = (server.address(), block.settings.model.forwarding);
                     self.virtual_servers[v].dns.replaced.insert(address, forwarding);
                 }
-                self.tell_dropped(v, s);
+                self.report_dropped_override(v, s);
                 self.remove_server(v, s, false);
             }
         }
@@ -139,7 +139,7 @@ impl Core {
     /// Applies a new plan to a virtual server, after [`Self::remove_servers`].
     fn change_virtual_server(&mut self, v: usize, new: Arc<VsPlan>) {
         let old = self.virtual_servers[v].plan.clone();
-        let places: HashMap<&RsKey, u32> =
+        let indexes: HashMap<&RsKey, u32> =
             new.servers.iter().zip(0..).map(|(server, p)| (&server.key, p)).collect();
         // From here on the new plan applies, also to notifications.
         let before: Vec<(usize, u32, u32)> = {
@@ -155,7 +155,7 @@ impl Core {
         };
         let vs = &mut self.virtual_servers[v];
         for server in &mut vs.servers {
-            if let Some(p) = places.get(&old.servers[server.block()].key) {
+            if let Some(p) = indexes.get(&old.servers[server.block()].key) {
                 server.plan = *p;
             }
         }
@@ -164,7 +164,7 @@ impl Core {
         for (s, (block, weight, configured)) in before.into_iter().enumerate() {
             self.change_checks(v, s, &old.servers[block]);
             self.weight_event(v, s, weight, WeightCause::Reload);
-            self.tell_conflict(v, s, configured);
+            self.report_conflict(v, s, configured);
         }
         if !new.named {
             self.virtual_servers[v].dns.leaving.clear();
@@ -188,16 +188,17 @@ impl Core {
         let mut old = std::mem::take(&mut server.checks).into_vec();
         let mut checks = Vec::with_capacity(wanted.len());
         for plan in wanted {
-            let same = old.iter().position(|check| check.plan.runs_as(&plan));
-            let asks = |check: &Check| check.plan.question == plan.question;
-            let goes =
-                |check: &Check| block.checks.iter().all(|new| new.question != check.plan.question);
-            let is_replaced = |check: &Check| {
-                goes(check)
-                    && check.plan.rough_question(before, address)
-                        == plan.rough_question(block, address)
+            let same = old.iter().position(|check| check.plan.is_equivalent(&plan));
+            let has_same_probe = |check: &Check| check.plan.fingerprint == plan.fingerprint;
+            let is_removed = |check: &Check| {
+                block.checks.iter().all(|new| new.fingerprint != check.plan.fingerprint)
             };
-            let earlier = same.or_else(|| old.iter().position(asks));
+            let is_replaced = |check: &Check| {
+                is_removed(check)
+                    && check.plan.loose_fingerprint(before, address)
+                        == plan.loose_fingerprint(block, address)
+            };
+            let earlier = same.or_else(|| old.iter().position(has_same_probe));
             let earlier = earlier.or_else(|| old.iter().position(is_replaced));
             checks.push(match earlier {
                 Some(c) => {
@@ -214,8 +215,9 @@ impl Core {
                 None => {
                     // The file or session may only have been renamed. Its first result arrives at once and decides the
                     // state.
-                    let has_failed =
-                        |it: &Check| !it.up && it.plan.keyword() == plan.keyword() && goes(it);
+                    let has_failed = |it: &Check| {
+                        !it.up && it.plan.keyword() == plan.keyword() && is_removed(it)
+                    };
                     let is_in_doubt = plan.checker.kind.is_reported() && old.iter().any(has_failed);
                     let mut check = self.start_check(v, address, plan, None);
                     check.up = alive || (check.up && !is_in_doubt);
@@ -231,32 +233,32 @@ impl Core {
     }
 
     /// The plan is unchanged: repeats only the warnings about overrides that differ from it.
-    fn tell_conflicts(&mut self, v: usize) {
+    fn report_conflicts(&mut self, v: usize) {
         for s in 0..self.virtual_servers[v].servers.len() {
             let vs = &self.virtual_servers[v];
-            if vs.servers[s].order.is_some() {
+            if vs.servers[s].operator_override.is_some() {
                 let configured = vs.servers[s].configured(vs.plan_of(&vs.servers[s]));
-                self.tell_conflict(v, s, configured);
+                self.report_conflict(v, s, configured);
             }
         }
     }
 
     /// Reports that an override differs from the configuration and stays active.
-    fn tell_conflict(&mut self, v: usize, s: usize, before: u32) {
+    fn report_conflict(&mut self, v: usize, s: usize, before: u32) {
         let vs = &self.virtual_servers[v];
         let server = &vs.servers[s];
         let now = server.configured(vs.plan_of(server));
-        let order = server.order.as_ref().filter(|order| order.order != OverrideKind::Weight(now));
-        let Some(order) = order else { return };
-        let order = order.words();
-        self.event(v, Some(s), EventKind::OverrideConflict { order, before, now }, None);
+        let conflicting =
+            server.operator_override.as_ref().filter(|it| it.order != OverrideKind::Weight(now));
+        let Some(description) = conflicting.map(|it| it.describe()) else { return };
+        self.event(v, Some(s), EventKind::OverrideConflict { description, before, now }, None);
     }
 
     /// Reports that a removed server had an override.
-    fn tell_dropped(&mut self, v: usize, s: usize) {
-        if let Some(order) = &self.virtual_servers[v].servers[s].order {
-            let order = order.words();
-            self.event(v, Some(s), EventKind::OverrideDropped { order }, None);
+    fn report_dropped_override(&mut self, v: usize, s: usize) {
+        if let Some(dropped) = &self.virtual_servers[v].servers[s].operator_override {
+            let description = dropped.describe();
+            self.event(v, Some(s), EventKind::OverrideDropped { description }, None);
         }
     }
 }

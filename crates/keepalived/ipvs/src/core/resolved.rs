@@ -21,7 +21,7 @@ use super::save::SavedService;
 use super::server::{Leaving, OverrideKind, RealServer};
 
 /// Maximum number of addresses in [`DnsState::absent`](super::server::DnsState::absent).
-const MOST_ABSENT: usize = 512;
+const MAX_ABSENT: usize = 512;
 
 /// The state of a DNS query.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -33,7 +33,7 @@ pub(super) struct QueryState {
     /// Whether the last lookup failed.
     pub(super) failing: bool,
     /// Whether the lookup has been started.
-    pub(super) asked: bool,
+    pub(super) started: bool,
 }
 
 impl Core {
@@ -63,8 +63,8 @@ impl Core {
         }
         for lookup in plan.servers.iter().filter_map(|server| server.lookup.as_deref()) {
             let known = self.lookups.entry(lookup.clone()).or_default();
-            if !known.asked {
-                known.asked = true;
+            if !known.started {
+                known.started = true;
                 self.pending.push_back(Output::StartLookup(lookup.clone()));
             }
         }
@@ -105,7 +105,7 @@ impl Core {
                 self.update_quorum(v, first || !self.virtual_servers[v].begun);
             }
         }
-        self.forget();
+        self.prune_memory();
     }
 
     pub(super) fn lookup_failed(&mut self, lookup: &Lookup, reason: String) {
@@ -120,7 +120,7 @@ impl Core {
             }
             self.update_quorum(v, first || !self.virtual_servers[v].begun);
         }
-        self.forget();
+        self.prune_memory();
     }
 
     /// The virtual servers that use a lookup.
@@ -165,7 +165,7 @@ impl Core {
             }
         }
         let draining = vs.servers.iter().filter(|server| server.is_draining());
-        let draining = draining.map(|server| (server.plan, server.address(), server.answer_weight));
+        let draining = draining.map(|server| (server.plan, server.address(), server.srv_weight));
         let earlier = saved.into_iter().flat_map(SavedService::draining_by_name);
         let earlier = earlier.filter_map(|(key, address)| {
             blocks().find(|(_, server)| server.key == *key).map(|(p, _)| (p, address, None))
@@ -189,12 +189,12 @@ impl Core {
     pub(super) fn populate(&mut self, v: usize, running: bool, saved: Option<&SavedService>) {
         let wanted = self.wanted(v, saved);
         if running || !self.virtual_servers[v].servers.is_empty() {
-            self.depopulate(v, running, &wanted);
+            self.remove_unwanted(v, running, &wanted);
         }
         let old = std::mem::take(&mut self.virtual_servers[v].servers);
         let mut old: HashMap<_, _> =
             old.into_iter().map(|server| ((server.plan, server.address()), server)).collect();
-        let mut heavier = Vec::new();
+        let mut reweighted = Vec::new();
         let mut fresh = Vec::new();
         let mut servers: Vec<RealServer> = Vec::with_capacity(wanted.len());
         for (p, address, weight) in wanted {
@@ -203,8 +203,8 @@ impl Core {
                 Some(mut server) => {
                     let plan = &self.virtual_servers[v].plan.servers[server.block()];
                     let before = server.weight(plan);
-                    if std::mem::replace(&mut server.answer_weight, weight) != weight {
-                        heavier.push((servers.len(), before));
+                    if std::mem::replace(&mut server.srv_weight, weight) != weight {
+                        reweighted.push((servers.len(), before));
                     }
                     server
                 }
@@ -212,19 +212,20 @@ impl Core {
                     Some(server) => server,
                     None => {
                         let absent = &mut self.virtual_servers[v].dns.absent;
-                        let place = absent.iter().position(|(it, _)| *it == address);
-                        let told_down = place.is_some();
-                        let failed = place.and_then(|place| absent.remove(place));
+                        let index = absent.iter().position(|(it, _)| *it == address);
+                        let reported_down = index.is_some();
+                        let failed = index.and_then(|index| absent.remove(index));
                         let failed = failed.into_iter().flat_map(|(_, failed)| failed);
                         failed.for_each(|check| self.memory.keep(address, check));
                         let mut server = self.new_server(v, p, address, weight);
-                        server.told_down = told_down;
-                        server.is_new = !told_down;
+                        server.reported_down = reported_down;
+                        server.is_new = !reported_down;
                         self.virtual_servers[v].dns.leaving.remove(&address);
-                        let earlier = saved.and_then(|saved| saved.order_for(address));
-                        server.order =
+                        let earlier = saved.and_then(|saved| saved.override_of(address));
+                        server.operator_override =
                             self.first_override(v, &server, earlier, running).map(Box::new);
-                        let deadline = server.order.as_ref().and_then(|order| order.deadline());
+                        let deadline =
+                            server.operator_override.as_ref().and_then(|it| it.deadline());
                         self.deadlines.extend(deadline.map(|at| (at, v, address)));
                         fresh.push(servers.len());
                         server
@@ -234,7 +235,7 @@ impl Core {
             servers.push(server);
         }
         self.virtual_servers[v].servers = servers;
-        for (s, before) in heavier {
+        for (s, before) in reweighted {
             self.weight_event(v, s, before, WeightCause::Name);
         }
         if saved.is_some() {
@@ -248,7 +249,12 @@ impl Core {
     }
 
     /// Removes servers that are no longer desired, and reports changed names.
-    fn depopulate(&mut self, v: usize, running: bool, wanted: &[(u32, SocketAddr, Option<u16>)]) {
+    fn remove_unwanted(
+        &mut self,
+        v: usize,
+        running: bool,
+        wanted: &[(u32, SocketAddr, Option<u16>)],
+    ) {
         let keep: HashSet<_> = wanted.iter().map(|(p, address, _)| (*p, *address)).collect();
         let mut changes: BTreeMap<u32, (Vec<SocketAddr>, Vec<SocketAddr>)> = BTreeMap::new();
         let servers = &self.virtual_servers[v].servers;
@@ -265,7 +271,7 @@ impl Core {
             }
         }
         if running {
-            self.tell_names(v, &changes);
+            self.report_name_changes(v, &changes);
         }
         for (before, s) in gone.iter().enumerate() {
             self.remove_server(v, s - before, true);
@@ -283,7 +289,7 @@ impl Core {
         let server = &self.virtual_servers[v].servers[s];
         let alpha = server.checks.iter().find(|check| check.plan.checker.schedule.alpha);
         let passed = alpha.map(|check| check.plan.keyword()).filter(|_| server.alive);
-        if server.alive && server.told_down {
+        if server.alive && server.reported_down {
             self.server_up(v, s, UpCause::Name);
         } else if let Some(check) = passed {
             self.server_up(v, s, UpCause::Check(check));
@@ -297,7 +303,7 @@ impl Core {
         }
     }
 
-    fn tell_names(
+    fn report_name_changes(
         &mut self,
         v: usize,
         changes: &BTreeMap<u32, (Vec<SocketAddr>, Vec<SocketAddr>)>,
@@ -326,9 +332,8 @@ impl Core {
             Host::Name(name) if by_name => Some(name.to_string()),
             _ => None,
         };
-        let forgotten =
-            name.as_ref().map(|name| format!("{name} no longer resolves to this address"));
-        let cause = forgotten.as_deref().map_or(ServerCause::Removed, ServerCause::Other);
+        let reason = name.as_ref().map(|name| format!("{name} no longer resolves to this address"));
+        let cause = reason.as_deref().map_or(ServerCause::Removed, ServerCause::Other);
         let notice = alive.then(|| Notice {
             mail: self.server_mail(v, s, false, cause),
             ..self.server_notice(v, s, false)
@@ -336,16 +341,17 @@ impl Core {
         self.event(v, Some(s), EventKind::ServerRemoved { name, served: alive, inhibited }, notice);
         let server = self.virtual_servers[v].servers.remove(s);
         let serves = |server: &RealServer| {
-            !matches!(server.ordered(), Some(OverrideKind::Drained | OverrideKind::Disabled))
+            !matches!(server.override_kind(), Some(OverrideKind::Drained | OverrideKind::Disabled))
         };
-        if by_name && alive && serves(&server) && self.virtual_servers[v].plan.may_leave() {
+        if by_name && alive && serves(&server) && self.virtual_servers[v].plan.can_drain_by_weight()
+        {
             let leaving = Leaving { forwarding, since: self.now.mono, quiet: None };
             self.virtual_servers[v].dns.leaving.insert(server.address(), leaving);
         }
-        if by_name && (alive || server.told_down) {
+        if by_name && (alive || server.reported_down) {
             let absent = &mut self.virtual_servers[v].dns.absent;
             absent.retain(|(address, _)| *address != server.address());
-            if absent.len() == MOST_ABSENT {
+            if absent.len() == MAX_ABSENT {
                 absent.pop_front();
             }
             let failed = server.checks.iter().filter(|check| !check.up);
@@ -354,7 +360,7 @@ impl Core {
         for check in &server.checks {
             self.stop_check(check.id);
         }
-        if let Some(deadline) = server.order.as_ref().and_then(|order| order.deadline()) {
+        if let Some(deadline) = server.operator_override.as_ref().and_then(|it| it.deadline()) {
             self.deadlines.remove(&(deadline, v, server.address()));
         }
         self.touch(v);

@@ -58,7 +58,7 @@ struct SavedServer {
 /// the same server continues with it, even in another file, order or virtual server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SavedCheck {
-    /// [`CheckPlan::question`](super::plan::CheckPlan::question)
+    /// [`CheckPlan::fingerprint`](super::plan::CheckPlan::fingerprint)
     question: u64,
     pub(super) up: bool,
     pub(super) has_run: bool,
@@ -72,7 +72,7 @@ pub(super) struct SavedCheck {
 impl From<&Check> for SavedCheck {
     fn from(check: &Check) -> Self {
         Self {
-            question: check.plan.question,
+            question: check.plan.fingerprint,
             up: check.up,
             has_run: check.has_run,
             adjust: check.adjust,
@@ -101,8 +101,8 @@ impl Memory {
     }
 
     /// The saved state of an equivalent check.
-    pub(super) fn recall(&self, server: SocketAddr, question: u64) -> Option<SavedCheck> {
-        self.0.get(&(server, question)).cloned()
+    pub(super) fn recall(&self, server: SocketAddr, fingerprint: u64) -> Option<SavedCheck> {
+        self.0.get(&(server, fingerprint)).cloned()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -129,7 +129,7 @@ impl SavedService {
     }
 
     /// The override of a server, even if its checks have changed.
-    pub(super) fn order_for(&self, address: SocketAddr) -> Option<Override> {
+    pub(super) fn override_of(&self, address: SocketAddr) -> Option<Override> {
         self.servers.iter().find(|server| server.0.is_at(address))?.0.order.map(|order| order.0)
     }
 }
@@ -151,7 +151,7 @@ impl SavedService {
             };
             let servers =
                 service.servers.iter().filter(|it| !is_by_name(&it.0)).filter_map(|Part(it)| {
-                    Some((it.address.or_else(|| written(&it.block))?, it.order?))
+                    Some((it.address.or_else(|| configured_address(&it.block))?, it.order?))
                 });
             let addresses = service.parked.iter().copied().chain(servers);
             let addresses = addresses.map(|(at, order)| (server_name(at, plan.protocol), order.0));
@@ -187,7 +187,9 @@ impl SavedService {
     /// Saves the states of its checks.
     pub(super) fn remember(&self, memory: &mut Memory) {
         for Part(server) in &self.servers {
-            let Some(address) = server.address.or_else(|| written(&server.block)) else { continue };
+            let Some(address) = server.address.or_else(|| configured_address(&server.block)) else {
+                continue;
+            };
             server.checks.iter().for_each(|check| memory.keep(address, check.0.clone()));
         }
     }
@@ -195,15 +197,15 @@ impl SavedService {
 
 impl SavedServer {
     fn is_at(&self, address: SocketAddr) -> bool {
-        self.address.or_else(|| written(&self.block)) == Some(address)
+        self.address.or_else(|| configured_address(&self.block)) == Some(address)
     }
 
     /// The saved state of each of these checks.
     fn checks_for(&self, plans: &[Arc<CheckPlan>]) -> Vec<Option<SavedCheck>> {
         let mut left: Vec<&SavedCheck> = self.checks.iter().map(|check| &check.0).collect();
         let known = plans.iter().map(|plan| {
-            let same = left.iter().position(|check| check.question == plan.question);
-            same.map(|place| left.remove(place).clone())
+            let same = left.iter().position(|check| check.question == plan.fingerprint);
+            same.map(|index| left.remove(index).clone())
         });
         let mut known: Vec<Option<SavedCheck>> = known.collect();
         // Another version of the program may compute different fingerprints for the same checks.
@@ -216,7 +218,7 @@ impl SavedServer {
 }
 
 /// The configured address of a block; `None` for a DNS name.
-fn written(block: &RsKey) -> Option<SocketAddr> {
+fn configured_address(block: &RsKey) -> Option<SocketAddr> {
     match block.host {
         Host::Address(ip) => Some(SocketAddr::new(ip, block.port)),
         Host::Name(_) => None,
@@ -326,14 +328,14 @@ impl Core {
         Some(RealServer {
             plan: p,
             endpoint: address.into(),
-            answer_weight: weight,
+            srv_weight: weight,
             alive,
-            told_down: earlier.told_down,
+            reported_down: earlier.told_down,
             is_new: false,
             is_last_resort: false,
             change: self.change(earlier.since.unwrap_or(saved.since), earlier.cause.clone()),
             checks: checks.into_boxed_slice(),
-            order: earlier.order.map(|order| Box::new(order.0)),
+            operator_override: earlier.order.map(|it| Box::new(it.0)),
         })
     }
 }
@@ -341,12 +343,13 @@ impl Core {
 fn saved_server(vs: &VirtualServer, server: &RealServer) -> SavedServer {
     let block = vs.plan_of(server).key.clone();
     SavedServer {
-        address: Some(server.address()).filter(|address| written(&block) != Some(*address)),
+        address: Some(server.address())
+            .filter(|address| configured_address(&block) != Some(*address)),
         block,
-        told_down: server.told_down,
+        told_down: server.reported_down,
         since: Some(server.change.since).filter(|since| *since != vs.since),
         cause: server.change.cause.clone(),
-        order: server.order.as_deref().copied().map(Part),
+        order: server.operator_override.as_deref().copied().map(Part),
         checks: server.checks.iter().map(|check| Part(check.into())).collect(),
     }
 }

@@ -13,7 +13,7 @@ use probe::Weight;
 use serde::{Deserialize, Serialize};
 
 use super::io::Now;
-use super::plan::{CheckPlan, MOST_WEIGHT, RsPlan, VsPlan, server_name};
+use super::plan::{CheckPlan, MAX_WEIGHT, RsPlan, VsPlan, server_name};
 use super::save::SavedCheck;
 
 /// A virtual server.
@@ -104,18 +104,18 @@ pub(super) struct RealServer {
     pub(super) plan: u32,
     pub(super) endpoint: Endpoint,
     /// The weight of its SRV record.
-    pub(super) answer_weight: Option<u16>,
+    pub(super) srv_weight: Option<u16>,
     /// Whether it is up: every check succeeds.
     pub(super) alive: bool,
     /// Whether it was reported as down.
-    pub(super) told_down: bool,
+    pub(super) reported_down: bool,
     /// Whether it has joined since the quorum was last decided.
     pub(super) is_new: bool,
     /// It is down only because its checks cannot run, and no other server is up, so it still gets clients.
     pub(super) is_last_resort: bool,
     pub(super) change: Arc<Change>,
     pub(super) checks: Box<[Check]>,
-    pub(super) order: Option<Box<Override>>,
+    pub(super) operator_override: Option<Box<Override>>,
 }
 
 /// When a real server got its state, and why. Servers that start or fail together share it.
@@ -219,14 +219,20 @@ impl VirtualServer {
     /// `Doubt::None` if a server fails with a response: then the checks work, and the quorum may really be lost.
     pub(super) fn accepted_doubt(&self) -> Doubt {
         let responds = |check: &Check| check.has_response && !check.is_skipped;
-        let judged = |server: &&RealServer| server.checks.iter().all(|it| it.doubt == Doubt::None);
-        if self.servers.iter().filter(judged).any(|server| server.checks.iter().any(responds)) {
+        let has_runnable_checks =
+            |server: &&RealServer| server.checks.iter().all(|it| it.doubt == Doubt::None);
+        if self
+            .servers
+            .iter()
+            .filter(has_runnable_checks)
+            .any(|server| server.checks.iter().any(responds))
+        {
             return Doubt::None;
         }
-        let is_enough = |most: &Doubt| {
+        let is_enough = |max_doubt: &Doubt| {
             let passes = |check: &Check| match check.doubt {
                 Doubt::None => check.up && check.has_run && !check.is_skipped,
-                doubt => doubt <= *most,
+                doubt => doubt <= *max_doubt,
             };
             let servers = self.servers.iter().filter(|server| server.checks.iter().all(passes));
             let weight: u64 = servers.map(|it| it.quorum_weight(self.plan_of(it))).sum();
@@ -252,8 +258,8 @@ impl VirtualServer {
 
     /// Whether it lacks its first quorum only because servers have no result yet.
     pub(super) fn may_start_up(&self) -> bool {
-        let hopeful = self.servers.iter().filter(|server| server.alive || server.is_undecided());
-        let weights = hopeful.map(|server| server.quorum_weight(self.plan_of(server)));
+        let candidates = self.servers.iter().filter(|server| server.alive || server.is_undecided());
+        let weights = candidates.map(|server| server.quorum_weight(self.plan_of(server)));
         let (quorum, hysteresis) = self.quorum();
         self.starting && weights.sum::<u64>() >= u64::from(quorum) + u64::from(hysteresis)
     }
@@ -274,10 +280,10 @@ impl VirtualServer {
         let plan = self.plan_of(server);
         let settings = &plan.settings.model;
         let out = settings.inhibit_on_failure.then_some(0);
-        let weight = match server.ordered() {
+        let weight = match server.override_kind() {
             // Despite `inhibit_on_failure`, remove it if weight 0 would still let clients reach it.
             Some(OverrideKind::Drained | OverrideKind::Disabled) => {
-                out.filter(|_| self.plan.may_leave())
+                out.filter(|_| self.plan.can_drain_by_weight())
             }
             // Open connections continue, even while the sorry server takes new ones.
             Some(OverrideKind::Draining { .. }) if server.alive => Some(0),
@@ -310,30 +316,30 @@ impl RealServer {
     }
 
     /// The operator's override.
-    pub(super) fn ordered(&self) -> Option<OverrideKind> {
-        self.order.as_ref().map(|order| order.order)
+    pub(super) fn override_kind(&self) -> Option<OverrideKind> {
+        self.operator_override.as_ref().map(|it| it.order)
     }
 
     /// Whether it is down only because it starts down (`alpha`), and has no result yet.
     pub(super) fn is_undecided(&self) -> bool {
-        !self.alive && !self.told_down
+        !self.alive && !self.reported_down
     }
 
     /// Whether the operator lets it have new clients.
     pub(super) fn may_get_clients(&self) -> bool {
-        matches!(self.ordered(), None | Some(OverrideKind::Weight(1..)))
+        matches!(self.override_kind(), None | Some(OverrideKind::Weight(1..)))
     }
 
     /// Whether it waits for the end of its connections.
     pub(super) fn is_draining(&self) -> bool {
-        matches!(self.ordered(), Some(OverrideKind::Draining { .. }))
+        matches!(self.override_kind(), Some(OverrideKind::Draining { .. }))
     }
 
     /// The configured weight, or the SRV record's if none is configured. SRV weight 0 becomes 1:
     /// there it means the lowest weight, not none.
     pub(super) fn configured(&self, plan: &RsPlan) -> u32 {
-        match self.answer_weight {
-            Some(weight) if plan.weight_open => weight.max(1).into(),
+        match self.srv_weight {
+            Some(weight) if plan.has_default_weight => weight.max(1).into(),
             _ => plan.weight,
         }
     }
@@ -363,7 +369,7 @@ impl RealServer {
     /// Its weight while it is up. Drained and disabled servers have weight 0, also for the quorum,
     /// because they accept no new clients.
     pub(super) fn weight(&self, plan: &RsPlan) -> u32 {
-        match self.ordered() {
+        match self.override_kind() {
             Some(OverrideKind::Weight(weight)) => weight,
             Some(
                 OverrideKind::Draining { .. } | OverrideKind::Drained | OverrideKind::Disabled,
@@ -375,7 +381,7 @@ impl RealServer {
     /// Its weight for the quorum while it is up. As in Keepalived, each of its blocks counts.
     fn quorum_weight(&self, plan: &RsPlan) -> u64 {
         let weight = self.weight(plan);
-        let is_for_all = weight == 0 || self.order.is_some();
+        let is_for_all = weight == 0 || self.operator_override.is_some();
         let of_block = |(base, added)| if is_for_all { weight } else { adjusted(base, added) };
         self.blocks(plan).map(of_block).map(u64::from).sum()
     }
@@ -389,7 +395,7 @@ impl RealServer {
         let is_dynamic = |check: &Check| is_assumed(check) && check.adjust.is_some();
         if !self.checks.iter().all(|check| check.up || is_assumed(check)) {
             0
-        } else if self.order.is_none() && self.checks.iter().any(is_dynamic) {
+        } else if self.operator_override.is_none() && self.checks.iter().any(is_dynamic) {
             self.blocks(plan).map(|(base, _)| base.unsigned_abs()).sum()
         } else {
             self.quorum_weight(plan)
@@ -404,7 +410,7 @@ impl RealServer {
 
 impl Override {
     /// The override as text.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self.order {
             OverrideKind::Weight(weight) => format!("weight {weight}"),
             OverrideKind::Draining { .. } => "drain".to_owned(),
@@ -424,5 +430,5 @@ impl Override {
 
 /// The sum of a weight and an adjustment, clamped to the kernel's range.
 fn adjusted(base: i64, added: i64) -> u32 {
-    u32::try_from(base.saturating_add(added).clamp(0, i64::from(MOST_WEIGHT))).unwrap_or(0)
+    u32::try_from(base.saturating_add(added).clamp(0, i64::from(MAX_WEIGHT))).unwrap_or(0)
 }

@@ -20,10 +20,16 @@ pub trait Details {
     fn service(&mut self, _key: &ServiceKey, _service: &mut out::Service) {}
 
     /// Connections and counters of a real server, summed over its kernel destinations.
-    fn server(&mut self, _places: &[(ServiceKey, SocketAddr)], _server: &mut out::RealServer) {}
+    fn server(
+        &mut self,
+        _destinations: &[(ServiceKey, SocketAddr)],
+        _server: &mut out::RealServer,
+    ) {
+    }
 
     /// Like [`Self::server`], for the sorry server.
-    fn sorry(&mut self, _places: &[(ServiceKey, SocketAddr)], _sorry: &mut out::SorryServer) {}
+    fn sorry(&mut self, _destinations: &[(ServiceKey, SocketAddr)], _sorry: &mut out::SorryServer) {
+    }
 
     /// A check's target, last result and next run.
     fn check(&mut self, _id: CheckId, _plan: &CheckPlan, _check: &mut out::Check) {}
@@ -66,7 +72,7 @@ impl Core {
                 inhibit: sorry.inhibit,
                 ..Default::default()
             };
-            details.sorry(&places(plan, sorry.address, sorry.forwarding), &mut shown);
+            details.sorry(&kernel_destinations(plan, sorry.address, sorry.forwarding), &mut shown);
             shown
         });
         let mut history = Vec::new();
@@ -104,22 +110,22 @@ impl Core {
         for (p, plan) in vs.plan.servers.iter().enumerate() {
             let mut found = vs.servers.iter().filter(|server| server.block() == p).peekable();
             if found.peek().is_none() && plan.lookup.is_some() {
-                let order = self.name_override(vs, plan);
+                let name_override = self.name_override(vs, plan);
                 list.push(out::RealServer {
                     name: plan.key.to_string(),
                     found_by: Some(plan.key.to_string()),
                     since: stamp(vs.since),
                     cause: "the name has no address".to_owned(),
-                    order: order.map(|it| shown_order(it.order, now)),
-                    ordered: order.map(|it| stamp(it.since)),
-                    ordered_by_name: order.is_some(),
+                    order: name_override.map(|it| override_status(it.order, now)),
+                    ordered: name_override.map(|it| stamp(it.since)),
+                    ordered_by_name: name_override.is_some(),
                     ..block(vs, p)
                 });
             }
             list.extend(found.map(|server| {
                 let mut shown = real_server(vs, server, details, now);
                 shown.ordered_by_name =
-                    server.order.is_some() && self.name_override(vs, plan).is_some();
+                    server.operator_override.is_some() && self.name_override(vs, plan).is_some();
                 shown
             }));
         }
@@ -128,13 +134,14 @@ impl Core {
 }
 
 /// The kernel destinations of a server.
-pub(super) fn places(
+pub(super) fn kernel_destinations(
     plan: &VsPlan,
     server: SocketAddr,
     forwarding: Forwarding,
 ) -> Vec<(ServiceKey, SocketAddr)> {
-    let place = |key: &ServiceKey| Some((*key, super::plan::destination(key, server, forwarding)?));
-    plan.services.iter().filter_map(|(key, _)| place(key)).collect()
+    let destination_in =
+        |key: &ServiceKey| Some((*key, super::plan::destination(key, server, forwarding)?));
+    plan.services.iter().filter_map(|(key, _)| destination_in(key)).collect()
 }
 
 /// The settings of a real server's block.
@@ -171,7 +178,7 @@ fn real_server(
     let plan = vs.plan_of(server);
     let wanted = vs.destination(server, vs.is_sorry());
     let known = server.checks.is_empty() || server.checks.iter().any(|ck| ck.has_run);
-    let failed = server.told_down || server.checks.iter().any(|ck| ck.has_run && !ck.up);
+    let failed = server.reported_down || server.checks.iter().any(|ck| ck.has_run && !ck.up);
     let mut shown = out::RealServer {
         name: vs.name_of(server),
         address: Some(server.address()),
@@ -188,18 +195,21 @@ fn real_server(
             checks: server.added(plan),
             effective: wanted.map_or(0, |wanted| wanted.weight),
         },
-        order: server.ordered().map(|order| shown_order(order, now)),
-        ordered: server.order.as_ref().map(|order| stamp(order.since)),
+        order: server.override_kind().map(|kind| override_status(kind, now)),
+        ordered: server.operator_override.as_ref().map(|it| stamp(it.since)),
         set: wanted.is_some(),
         checks: server.checks.iter().map(|ck| check(vs, ck, details)).collect(),
         ..block(vs, server.block())
     };
-    details.server(&places(&vs.plan, server.address(), plan.settings.model.forwarding), &mut shown);
+    details.server(
+        &kernel_destinations(&vs.plan, server.address(), plan.settings.model.forwarding),
+        &mut shown,
+    );
     shown
 }
 
-fn shown_order(order: OverrideKind, now: Now) -> out::Override {
-    match order {
+fn override_status(kind: OverrideKind, now: Now) -> out::Override {
+    match kind {
         OverrideKind::Weight(weight) => out::Override::Weight { weight },
         OverrideKind::Draining { deadline, .. } => out::Override::Drain {
             deadline_in: deadline.map(|at| at.saturating_sub(now.mono).as_secs_f64()),

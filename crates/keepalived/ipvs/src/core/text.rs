@@ -48,7 +48,7 @@ impl Event {
             EventKind::ServerRemoved { .. } => "server-removed",
             EventKind::ServerShutDown { .. } => "server-shut-down",
             EventKind::VirtualServerDown { .. } => "virtual-server-down",
-            EventKind::OrderedWeight { .. } => "ordered-weight",
+            EventKind::WeightOverridden { .. } => "ordered-weight",
             EventKind::DrainBegan { .. } => "drain-began",
             EventKind::DrainFinished { .. } => "drain-finished",
             EventKind::Disabled => "disabled",
@@ -220,7 +220,7 @@ impl fmt::Display for Event {
                 write!(f, "Shutting down {which}service {rs} from VS {vs}")
             }
             EventKind::VirtualServerDown { .. } => write!(f, "VS {vs} is down"),
-            EventKind::OrderedWeight { weight, configured } => write!(
+            EventKind::WeightOverridden { weight, configured } => write!(
                 f,
                 "Operator set the weight of service {rs} of VS {vs} to {weight} (configured: \
                  {configured})"
@@ -243,16 +243,16 @@ impl fmt::Display for Event {
             }
             EventKind::Disabled => write!(f, "Operator disabled service {rs} of VS {vs}"),
             EventKind::Enabled => write!(f, "Operator enabled service {rs} of VS {vs}"),
-            EventKind::OverrideConflict { order, before, now } => {
-                write!(f, "service {rs} of VS {vs} keeps its operator override ({order}); ")?;
+            EventKind::OverrideConflict { description, before, now } => {
+                write!(f, "service {rs} of VS {vs} keeps its operator override ({description}); ")?;
                 match before == now {
                     true => write!(f, "the configured weight is {now}"),
                     false => write!(f, "the configured weight is now {now} (was {before})"),
                 }
             }
-            EventKind::OverrideDropped { order } => write!(
+            EventKind::OverrideDropped { description } => write!(
                 f,
-                "service {rs} of VS {vs} was removed from the configuration; its override ({order}) \
+                "service {rs} of VS {vs} was removed from the configuration; its override ({description}) \
                  applies again if it returns"
             ),
             EventKind::NameChanged { name, added, removed } => {

@@ -14,7 +14,7 @@ use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::{Resolver, system_conf};
 
-use super::{HEAD_START, Scoped, system_hosts};
+use super::{FALLBACK_DELAY, Scoped, system_hosts};
 
 /// The name servers and search domains of a lookup.
 #[derive(Clone, Debug)]
@@ -51,10 +51,10 @@ impl NameServers {
     }
 
     /// A copy that starts with the name server at `index`.
-    pub(super) fn beginning_with(&self, place: usize) -> Self {
-        let mut turned = self.clone();
-        turned.resolvers.rotate_left(place);
-        turned
+    pub(super) fn starting_at(&self, index: usize) -> Self {
+        let mut rotated = self.clone();
+        rotated.resolvers.rotate_left(index);
+        rotated
     }
 
     /// Queries the first name server for each full name until one has records.
@@ -71,11 +71,11 @@ impl NameServers {
             };
             // In the next domain the name may belong to another host, so try that only after a negative response or
             // SERVFAIL.
-            let goes_on = is_itself(&full)
+            let tries_next_domain = is_itself(&full)
                 || matches!(error, NetError::Dns(DnsError::ResponseCode(ResponseCode::ServFail)));
-            match self.ask_others(&full, kind).await {
+            match self.query_others(&full, kind).await {
                 Some(Ok(found)) => return Ok(found),
-                None if !goes_on => names.retain(is_itself),
+                None if !tries_next_domain => names.retain(is_itself),
                 _ => {}
             }
             if names.is_empty() {
@@ -86,12 +86,16 @@ impl NameServers {
 
     /// Queries the other name servers for a name on which the first one failed. Returns their records or negative
     /// response.
-    async fn ask_others(&self, name: &Name, kind: RecordType) -> Option<Result<Lookup, NetError>> {
+    async fn query_others(
+        &self,
+        name: &Name,
+        kind: RecordType,
+    ) -> Option<Result<Lookup, NetError>> {
         for other in &self.resolvers[1..] {
-            match tokio::time::timeout(HEAD_START, other.lookup(name.clone(), kind)).await {
+            match tokio::time::timeout(FALLBACK_DELAY, other.lookup(name.clone(), kind)).await {
                 Ok(Ok(found)) if !found.answers().is_empty() => return Some(Ok(found)),
-                Ok(denial @ Err(NetError::Dns(DnsError::NoRecordsFound(_)))) => {
-                    return Some(denial);
+                Ok(negative @ Err(NetError::Dns(DnsError::NoRecordsFound(_)))) => {
+                    return Some(negative);
                 }
                 _ => {}
             }
@@ -175,12 +179,12 @@ mod tests {
     #[test]
     fn name_servers_keep_their_order() {
         let text = "nameserver 203.0.113.2\nnameserver 203.0.113.1\n";
-        let asked: Vec<_> = addresses(text).iter().map(|(ip, _)| ip.to_string()).collect();
-        assert_eq!(asked, ["203.0.113.2", "203.0.113.1"]);
+        let queried: Vec<_> = addresses(text).iter().map(|(ip, _)| ip.to_string()).collect();
+        assert_eq!(queried, ["203.0.113.2", "203.0.113.1"]);
     }
 
     #[test]
-    fn a_link_local_name_server_is_asked_on_its_interface() {
+    fn link_local_name_server_is_queried_on_its_interface() {
         testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
             let ip = |words: &str| {
                 assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success());
@@ -206,17 +210,17 @@ mod tests {
                 let answer = runtime.block_on(async {
                     let text = format!("nameserver fe80::53%{name}\n");
                     let servers = NameServers::parse(&text).unwrap();
-                    let sought: Name = "web.example.net.".parse().unwrap();
-                    servers.records(&sought, RecordType::A).await
+                    let query_name: Name = "web.example.net.".parse().unwrap();
+                    servers.records(&query_name, RecordType::A).await
                 });
-                let is_denied = matches!(answer, Err(NetError::Dns(DnsError::NoRecordsFound(_))));
-                assert!(is_denied, "{name}: {answer:?}");
+                let is_negative = matches!(answer, Err(NetError::Dns(DnsError::NoRecordsFound(_))));
+                assert!(is_negative, "{name}: {answer:?}");
             }
         });
     }
 
     #[tokio::test]
-    async fn each_name_server_is_asked_alone_and_one_is_assumed_where_none_is_named() {
+    async fn each_name_server_gets_a_resolver_and_localhost_is_the_default() {
         let two = "nameserver 203.0.113.2\nnameserver 203.0.113.1\n";
         for (text, count) in [("", 1), ("search a.example", 1), (two, 2)] {
             assert_eq!(NameServers::parse(text).unwrap().resolvers.len(), count, "{text}");
@@ -224,18 +228,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_sought_only_in_the_domains_of_search() {
+    async fn search_line_overrides_domain_line() {
         let servers = NameServers::parse("domain a.example\nsearch b.example c.example\n").unwrap();
-        let sought = |name: &str| -> Vec<String> {
+        let names_for = |name: &str| -> Vec<String> {
             servers.full_names(&name.parse().unwrap()).iter().map(Name::to_ascii).collect()
         };
-        assert_eq!(sought("w"), ["w.b.example.", "w.c.example.", "w."]);
-        assert_eq!(sought("w.x"), ["w.x.", "w.x.b.example.", "w.x.c.example."]);
-        assert_eq!(sought("w."), ["w."]);
+        assert_eq!(names_for("w"), ["w.b.example.", "w.c.example.", "w."]);
+        assert_eq!(names_for("w.x"), ["w.x.", "w.x.b.example.", "w.x.c.example."]);
+        assert_eq!(names_for("w."), ["w."]);
     }
 
     #[tokio::test]
-    async fn what_the_c_library_tolerates_does_not_stop_lookups() {
+    async fn invalid_settings_are_tolerated_as_in_the_c_library() {
         let text = "search .a.example ~. b.example # old\noptions timeout:0\n";
         let servers = NameServers::parse(text).unwrap();
         let domains: Vec<_> = servers.search.iter().map(Name::to_ascii).collect();

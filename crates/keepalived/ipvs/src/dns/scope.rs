@@ -25,7 +25,7 @@ impl<T> Scoped<T> {
         Self { inner, scope }
     }
 
-    fn complete(&self, mut address: SocketAddr) -> SocketAddr {
+    fn with_scope(&self, mut address: SocketAddr) -> SocketAddr {
         if let SocketAddr::V6(address) = &mut address {
             address.set_scope_id(self.scope);
         }
@@ -55,7 +55,7 @@ impl RuntimeProvider for Scoped<TokioRuntimeProvider> {
         local: Option<SocketAddr>,
         timeout: Option<Duration>,
     ) -> Pin<Box<dyn Send + Future<Output = io::Result<Self::Tcp>>>> {
-        self.inner.connect_tcp(self.complete(server), local, timeout)
+        self.inner.connect_tcp(self.with_scope(server), local, timeout)
     }
 
     fn bind_udp(
@@ -85,6 +85,6 @@ impl DnsUdpSocket for Scoped<UdpSocket> {
         bytes: &[u8],
         target: SocketAddr,
     ) -> Poll<io::Result<usize>> {
-        self.inner.poll_send_to(context, bytes, self.complete(target))
+        self.inner.poll_send_to(context, bytes, self.with_scope(target))
     }
 }

@@ -3,7 +3,7 @@
 
 use netlink::ipvs::{Request, SyncDaemon, SyncInterface, Timeouts, plan_daemons};
 
-use super::messages::{described, why};
+use super::messages::{describe_failure, explain};
 use super::{Kernel, Outcome};
 
 #[derive(Default)]
@@ -56,10 +56,12 @@ impl Kernel {
             }
         }
         for request in requests {
-            let what = described(&request);
+            let what = describe_failure(&request);
             match ipvs.apply(std::slice::from_ref(&request)).pop() {
                 Some(Err(error)) => {
-                    self.global_settings.refused.push(format!("{what}: {}", why(&request, &error)));
+                    self.global_settings
+                        .refused
+                        .push(format!("{what}: {}", explain(&request, &error)));
                 }
                 _ if matches!(request, Request::SetTimeouts(_)) => {
                     self.global_settings.timeouts = None;

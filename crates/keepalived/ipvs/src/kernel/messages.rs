@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind::NotFound};
 use netlink::KernelError;
 use netlink::ipvs::{Drift, Request, SyncRole};
 
-use super::REPORTED;
+use super::MAX_REPORTED;
 
 /// The name that `ipvsadm` uses.
 pub(crate) fn role_word(role: SyncRole) -> &'static str {
@@ -15,7 +15,7 @@ pub(crate) fn role_word(role: SyncRole) -> &'static str {
     }
 }
 
-/// The text for refusals beyond [`REPORTED`].
+/// The text for refusals beyond [`MAX_REPORTED`].
 pub(super) fn more_requests(count: usize) -> Option<String> {
     match count {
         0 => None,
@@ -25,9 +25,10 @@ pub(super) fn more_requests(count: usize) -> Option<String> {
 }
 
 /// Changes by others: the first ones as text, and the number of the rest.
-pub(super) fn told(drifts: &[Drift]) -> Vec<String> {
-    let mut texts: Vec<String> = drifts.iter().take(REPORTED).map(ToString::to_string).collect();
-    let more = drifts.len().saturating_sub(REPORTED);
+pub(super) fn describe_drifts(drifts: &[Drift]) -> Vec<String> {
+    let mut texts: Vec<String> =
+        drifts.iter().take(MAX_REPORTED).map(ToString::to_string).collect();
+    let more = drifts.len().saturating_sub(MAX_REPORTED);
     if more > 0 {
         texts.push(format!("{more} more changes by another program"));
     }
@@ -35,7 +36,7 @@ pub(super) fn told(drifts: &[Drift]) -> Vec<String> {
 }
 
 /// Explains an error where the kernel's text is misleading.
-pub(super) fn why(request: &Request, error: &KernelError) -> String {
+pub(super) fn explain(request: &Request, error: &KernelError) -> String {
     match request {
         Request::NewService(_, service) | Request::SetService(_, service)
             if error.errno().is_some_and(|errno| io::Error::from(errno).kind() == NotFound) =>
@@ -58,7 +59,7 @@ pub(super) fn why(request: &Request, error: &KernelError) -> String {
 }
 
 /// A request about services, as text.
-pub(super) fn described(request: &Request) -> String {
+pub(super) fn describe_failure(request: &Request) -> String {
     match request {
         Request::NewService(key, service) => {
             format!("the service {key} ({}) cannot be added", service.scheduler)

@@ -69,35 +69,35 @@ fn opened() -> (Kernel, Shared) {
 }
 
 #[test]
-fn a_large_table_comes_in_parts_and_the_mirror_is_the_kernel() {
+fn large_table_is_applied_in_parts_and_the_mirror_matches_the_kernel() {
     let (mut kernel, shared) = opened();
     let table = wanted("rr");
-    let mut outcome = kernel.bring_all(&table);
+    let mut outcome = kernel.sync_all(&table);
     assert_eq!(outcome.take_refused().count(), 0);
     assert_eq!((shared.0.lock().unwrap().contents(), kernel.mirror()), (&table, &table));
     let requests = shared.0.lock().unwrap().counts().requests;
     assert_eq!(requests, MANY as usize * 4);
-    kernel.bring_all(&Table::new());
+    kernel.sync_all(&Table::new());
     assert!(shared.0.lock().unwrap().contents().is_empty() && kernel.mirror().is_empty());
-    assert!(!kernel.holds_something());
+    assert!(!kernel.has_services());
 }
 
 #[test]
-fn of_many_refusals_the_first_are_told_and_the_rest_is_counted() {
+fn first_refusals_are_reported_and_the_rest_are_counted() {
     let (mut kernel, shared) = opened();
     shared.0.lock().unwrap().without_scheduler("rr");
-    let mut outcome = kernel.bring_all(&wanted("rr"));
-    let told: Vec<String> = outcome.take_refused().collect();
-    assert_eq!(told.len(), REPORTED + 1);
-    let more = MANY as usize - REPORTED;
-    assert_eq!(told[REPORTED], format!("{more} more requests were refused"));
+    let mut outcome = kernel.sync_all(&wanted("rr"));
+    let refused: Vec<String> = outcome.take_refused().collect();
+    assert_eq!(refused.len(), MAX_REPORTED + 1);
+    let more = MANY as usize - MAX_REPORTED;
+    assert_eq!(refused[MAX_REPORTED], format!("{more} more requests were refused"));
 }
 
 #[test]
-fn somebodys_change_anywhere_is_found_in_a_few_looks() {
+fn drift_check_finds_an_external_change_in_any_service() {
     let (mut kernel, shared) = opened();
     let table = wanted("rr");
-    kernel.bring_all(&table);
+    kernel.sync_all(&table);
     for (n, request) in [
         Request::DelDestination(key(MANY - 1), server(2)),
         Request::SetDestination(key(MANY / 2), server(1), Destination::new(Forwarding::Nat, 9)),
@@ -108,11 +108,11 @@ fn somebodys_change_anywhere_is_found_in_a_few_looks() {
     .enumerate()
     {
         assert_eq!(shared.0.lock().unwrap().apply(&[request]), [Ok(())]);
-        let mut looks = 0;
+        let mut steps = 0;
         // The comparison finishes a round however slow each step is.
         while kernel.repaired() == n as u64 {
-            looks += 1;
-            assert!(looks <= MANY, "{n} is not found");
+            steps += 1;
+            assert!(steps <= MANY, "{n} is not found");
             assert!(kernel.check_drift(&table).lost.is_none());
         }
         assert_eq!(shared.0.lock().unwrap().contents(), &table);
@@ -136,22 +136,22 @@ fn small(hosts: &[u8]) -> Table {
     table
 }
 
-fn no_room() -> KernelError {
+fn enobufs() -> KernelError {
     KernelError::Refused { errno: Errno::ENOBUFS, message: None }
 }
 
 #[test]
-fn what_is_refused_is_owed_until_it_is_so() {
+fn refused_requests_are_retried_until_they_succeed() {
     let (mut kernel, shared) = opened();
-    kernel.bring_all(&small(&[1, 2]));
+    kernel.sync_all(&small(&[1, 2]));
     let keys = BTreeSet::from([key(0)]);
     // Add a server, remove servers, then remove the whole service.
     for wanted in [small(&[1, 2, 3]), small(&[3]), Table::new()] {
         assert!(!kernel.has_refused());
         for _ in 0..2 {
-            shared.0.lock().unwrap().refuse_next(no_room());
+            shared.0.lock().unwrap().refuse_next(enobufs());
         }
-        assert!(kernel.bring(&keys, &wanted).refused.len() <= 2);
+        assert!(kernel.sync_services(&keys, &wanted).refused.len() <= 2);
         assert!(kernel.has_refused() && !kernel.refusals().is_empty());
         for _ in 0..2 {
             kernel.retry_refused(&wanted);
@@ -159,52 +159,52 @@ fn what_is_refused_is_owed_until_it_is_so() {
         assert_eq!(shared.0.lock().unwrap().contents(), &wanted);
         assert!(!kernel.has_refused() && kernel.refusals().is_empty());
     }
-    assert!(!kernel.holds_something());
+    assert!(!kernel.has_services());
 }
 
 #[test]
-fn a_service_that_a_list_lacks_is_there() {
+fn service_missing_from_a_dump_is_not_treated_as_removed() {
     let (mut kernel, shared) = opened();
-    kernel.bring_all(&small(&[1]));
+    kernel.sync_all(&small(&[1]));
     shared.0.lock().unwrap().overlook(key(0));
     assert_eq!(kernel.check_drift(&small(&[1])).repaired, [""; 0]);
     shared.0.lock().unwrap().overlook(key(0));
-    kernel.bring_all(&Table::new());
-    assert!(shared.0.lock().unwrap().contents().is_empty() && !kernel.holds_something());
+    kernel.sync_all(&Table::new());
+    assert!(shared.0.lock().unwrap().contents().is_empty() && !kernel.has_services());
 }
 
 #[test]
-fn a_service_that_a_list_lacks_is_counted_and_not_added_again() {
+fn service_missing_from_a_dump_is_counted_and_not_added_again() {
     let (mut kernel, shared) = opened();
-    kernel.bring_all(&small(&[1]));
+    kernel.sync_all(&small(&[1]));
     shared.0.lock().unwrap().overlook(key(0));
-    let mut survey = kernel.survey(&BTreeSet::from([key(0), key(1)]));
-    kernel.continue_counting(&mut survey, None);
-    assert_eq!(survey.counted.len(), 1);
+    let mut counter_reader = kernel.counter_reader(&BTreeSet::from([key(0), key(1)]));
+    kernel.continue_counting(&mut counter_reader, None);
+    assert_eq!(counter_reader.counted.len(), 1);
     let before = shared.0.lock().unwrap().counts().requests;
     shared.0.lock().unwrap().overlook(key(0));
-    kernel.bring_all(&small(&[1]));
+    kernel.sync_all(&small(&[1]));
     assert_eq!(shared.0.lock().unwrap().counts().requests, before);
 }
 
 #[test]
-fn what_is_no_longer_wanted_is_not_pursued() {
+fn refused_request_is_dropped_when_no_longer_needed() {
     let (mut kernel, shared) = opened();
     shared.0.lock().unwrap().without_scheduler("rr");
-    kernel.bring_all(&small(&[1]));
+    kernel.sync_all(&small(&[1]));
     assert!(kernel.has_refused());
-    kernel.bring(&BTreeSet::from([key(0)]), &Table::new());
+    kernel.sync_services(&BTreeSet::from([key(0)]), &Table::new());
     assert!(!kernel.has_refused() && kernel.refusals().is_empty());
 }
 
 #[test]
-fn lost_answers_make_the_table_be_read_anew() {
+fn table_is_read_again_after_lost_responses() {
     let (mut kernel, shared) = opened();
     for _ in 0..100 {
         shared.0.lock().unwrap().refuse_next(KernelError::Overrun);
     }
     let table = small(&[1, 2]);
-    kernel.bring_all(&table);
+    kernel.sync_all(&table);
     let mut attempts = 0;
     while kernel.has_refused() {
         assert!(!kernel.refusals().is_empty());
@@ -217,14 +217,14 @@ fn lost_answers_make_the_table_be_read_anew() {
 }
 
 #[test]
-fn timeouts_and_daemons_are_pursued_too() {
+fn refused_timeouts_and_daemons_are_retried() {
     let (mut kernel, shared) = opened();
     let roles = |shared: &Shared| -> Vec<SyncRole> {
         let running = shared.0.lock().unwrap().daemons().unwrap();
         running.iter().map(|daemon| daemon.role).collect()
     };
     let wanted = Timeouts { tcp: 77, ..Timeouts::default() };
-    shared.0.lock().unwrap().refuse_next(no_room());
+    shared.0.lock().unwrap().refuse_next(enobufs());
     assert_eq!(kernel.set_timeouts(wanted).refused.len(), 1);
     // The interface does not exist yet.
     shared.0.lock().unwrap().with_interfaces([]);
@@ -233,7 +233,7 @@ fn timeouts_and_daemons_are_pursued_too() {
     assert_eq!(kernel.set_daemons(Some(both.to_vec())).refused.len(), 2);
     assert_eq!(shared.0.lock().unwrap().timeouts().unwrap().tcp, 77);
     assert!(kernel.has_refused());
-    assert_eq!(kernel.retry_refused(&Table::new()).refused, [""; 0], "told once");
+    assert_eq!(kernel.retry_refused(&Table::new()).refused, [""; 0], "reported only once");
     assert_eq!(kernel.refusals().len(), 2);
     shared.0.lock().unwrap().with_interfaces(["eth1"]);
     kernel.retry_refused(&Table::new());
@@ -259,12 +259,12 @@ fn timeouts_and_daemons_are_pursued_too() {
 }
 
 #[test]
-fn a_refused_server_is_told_with_the_reason() {
+fn refused_destination_is_reported_with_the_reason() {
     let request = Request::NewDestination(
         "TCP 198.51.100.1:80".parse().unwrap(),
         "203.0.113.2:80".parse().unwrap(),
         Destination { lower: 5, ..Destination::new(Forwarding::Nat, 1) },
     );
-    let text = why(&request, &KernelError::Refused { errno: Errno::ERANGE, message: None });
+    let text = explain(&request, &KernelError::Refused { errno: Errno::ERANGE, message: None });
     assert!(text.contains("the lower threshold 5 is above"), "{text}");
 }

@@ -8,18 +8,18 @@ use crate::{A, B, two};
 
 /// Keepalived 2.2.7 reports it once for each check.
 #[test]
-fn a_server_that_starts_down_is_told_of_once() {
+fn server_that_starts_down_is_reported_once() {
     let text = vs(&format!("alpha\n{}", rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }")));
     let mut harness = Harness::new(&text);
     harness.down(A, 0);
-    assert_eq!(harness.told().len(), 3);
+    assert_eq!(harness.take_log().len(), 3);
     harness.down(A, 1);
-    assert!(harness.told().is_empty());
+    assert!(harness.take_log().is_empty());
     harness.up(A, 0);
-    assert!(harness.told().is_empty(), "one check is still down");
+    assert!(harness.take_log().is_empty(), "one check is still down");
     harness.up(A, 1);
     assert_eq!(
-        harness.told()[0],
+        harness.take_log()[0],
         "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80"
     );
 }
@@ -28,19 +28,19 @@ fn a_server_that_starts_down_is_told_of_once() {
 fn a_server_is_up_only_when_all_its_checks_are() {
     let text = vs(&rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }"));
     let mut harness = Harness::new(&text);
-    harness.told();
+    harness.take_log();
     harness.down(A, 0);
-    assert_eq!(harness.told().len(), 6);
+    assert_eq!(harness.take_log().len(), 6);
     harness.down(A, 1);
     harness.up(A, 0);
-    assert!(harness.told().is_empty());
+    assert!(harness.take_log().is_empty());
     assert!(harness.servers().is_empty());
     harness.up(A, 1);
     assert_eq!(harness.servers(), [format!("{A} 1")]);
 }
 
 #[test]
-fn checks_change_weights_and_with_them_the_quorum_as_2_2_7() {
+fn weight_changes_by_checks_affect_the_quorum_as_2_2_7() {
     let misc = "MISC_CHECK {\n misc_path \"check\"\n misc_dynamic\n }";
     let text = vs(&format!(
         "quorum 10\nsorry_server 203.0.113.99 80\n{}{}",
@@ -48,21 +48,21 @@ fn checks_change_weights_and_with_them_the_quorum_as_2_2_7() {
         rs_with(12, "weight 10", misc)
     ));
     let mut harness = Harness::new(&text);
-    harness.told();
-    harness.weigh(A, 0, Some(Weight::Set(20)));
+    harness.take_log();
+    harness.report_weight(A, 0, Some(Weight::Set(20)));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["Changing weight from 10 to 20 for active service [203.0.113.11]:tcp:80 of VS \
           [198.51.100.1]:tcp:80"]
     );
     assert_eq!(harness.servers(), [format!("{A} 20"), format!("{B} 10")]);
-    harness.weigh(A, 0, Some(Weight::Set(0)));
+    harness.report_weight(A, 0, Some(Weight::Set(0)));
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 10")]);
-    harness.told();
-    harness.weigh(B, 0, Some(Weight::Set(5)));
-    assert_eq!(harness.told()[1], "Lost quorum 10-0=10 > 5 for VS [198.51.100.1]:tcp:80");
+    harness.take_log();
+    harness.report_weight(B, 0, Some(Weight::Set(5)));
+    assert_eq!(harness.take_log()[1], "Lost quorum 10-0=10 > 5 for VS [198.51.100.1]:tcp:80");
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
-    harness.weigh(B, 0, None);
+    harness.report_weight(B, 0, None);
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 10")]);
 }
 
@@ -72,7 +72,7 @@ fn failures_of_a_check_leave_no_weight_behind() {
     let misc = "MISC_CHECK {\n misc_path \"check\"\n misc_dynamic\n }";
     let mut harness = Harness::new(&vs(&rs_with(11, "weight 10", misc)));
     for _ in 0..5 {
-        harness.weigh(A, 0, Some(Weight::Set(30)));
+        harness.report_weight(A, 0, Some(Weight::Set(30)));
         harness.down(A, 0);
     }
     harness.up(A, 0);
@@ -83,27 +83,27 @@ fn failures_of_a_check_leave_no_weight_behind() {
 fn contributions_of_several_checks_add_up_within_bounds() {
     let mut harness =
         Harness::new(&vs(&rs_with(11, "weight 10", "TCP_CHECK {\n }\n PING_CHECK {\n }")));
-    harness.weigh(A, 0, Some(Weight::Add(-400)));
+    harness.report_weight(A, 0, Some(Weight::Add(-400)));
     assert_eq!(harness.servers(), [format!("{A} 0")]);
-    harness.weigh(A, 1, Some(Weight::Add(395)));
+    harness.report_weight(A, 1, Some(Weight::Add(395)));
     assert_eq!(harness.servers(), [format!("{A} 5")]);
-    harness.weigh(A, 1, Some(Weight::Add(i64::MAX)));
-    harness.weigh(A, 0, Some(Weight::Add(i64::MAX)));
+    harness.report_weight(A, 1, Some(Weight::Add(i64::MAX)));
+    harness.report_weight(A, 0, Some(Weight::Add(i64::MAX)));
     assert_eq!(harness.servers(), [format!("{A} 2147483647")]);
 }
 
 #[test]
-fn ha_suspend_lets_checks_wait_for_the_address_as_2_2_7() {
+fn ha_suspend_suspends_checks_until_the_address_is_local_as_2_2_7() {
     let mut harness = Harness::new(&two("ha_suspend"));
-    assert_eq!(harness.servers().len(), 2, "servers are in the table meanwhile");
+    assert_eq!(harness.servers().len(), 2, "servers stay in the table while suspended");
     assert_eq!(harness.suspended.len(), 2);
-    harness.told();
+    harness.take_log();
     let ip = "198.51.100.1".parse().unwrap();
     harness.input(Input::Address { ip, present: true });
     assert!(harness.suspended.is_empty());
-    assert_eq!(harness.told(), ["Activating healthcheckers for VS [198.51.100.1]:tcp:80"]);
+    assert_eq!(harness.take_log(), ["Activating healthcheckers for VS [198.51.100.1]:tcp:80"]);
     harness.input(Input::Address { ip, present: true });
-    assert!(harness.told().is_empty());
+    assert!(harness.take_log().is_empty());
     harness.input(Input::Address { ip: "198.51.100.9".parse().unwrap(), present: true });
     harness.input(Input::Address { ip, present: false });
     assert_eq!(harness.suspended.len(), 2);
@@ -111,7 +111,7 @@ fn ha_suspend_lets_checks_wait_for_the_address_as_2_2_7() {
 }
 
 #[test]
-fn ha_suspend_means_nothing_with_marks_as_2_2_7() {
+fn ha_suspend_is_ignored_for_marks_as_2_2_7() {
     let group = "virtual_server_group G {\n 198.51.100.1 80\n fwmark 7\n}\n";
     let text =
         |what: &str| format!("{group}{}", vs_on(what, &format!("ha_suspend\n{}", rs(11, ""))));
@@ -128,13 +128,13 @@ fn a_check_that_cannot_run_fails_unless_that_empties_the_pool() {
         let mut harness = Harness::new(&two(more));
         harness.unable(A, 0);
         assert!(harness.servers().contains(&format!("{A} 1")), "no other server has passed yet");
-        harness.told();
+        harness.take_log();
         harness.up(B, 0);
         assert_eq!(harness.servers(), [format!("{B} 1")], "{more}");
-        assert!(harness.told().contains(&"run down 11".to_owned()));
+        assert!(harness.take_log().contains(&"run down 11".to_owned()));
         harness.down(B, 0);
         assert_eq!(harness.servers(), [format!("{A} 1")], "{more}");
-        assert!(!harness.told().contains(&"run quorum_down".to_owned()));
+        assert!(!harness.take_log().contains(&"run quorum_down".to_owned()));
         let mut harness = Harness::resumed(&two(more), &harness.core.save(), harness.now);
         harness.up(B, 0);
         assert_eq!(harness.servers(), [format!("{B} 1")], "{more}");
@@ -144,7 +144,7 @@ fn a_check_that_cannot_run_fails_unless_that_empties_the_pool() {
 }
 
 #[test]
-fn a_check_that_cannot_run_does_not_cost_the_quorum() {
+fn check_that_cannot_run_does_not_lose_the_quorum() {
     let mut harness = Harness::new(&two("quorum 2\nsorry_server 203.0.113.99 80"));
     harness.up(B, 0);
     harness.unable(A, 0);
@@ -158,7 +158,7 @@ fn a_script_that_vanishes_for_all_servers_changes_nothing() {
     harness.up(A, 0);
     harness.up(B, 0);
     harness.down(DEAD, 0);
-    harness.told();
+    harness.take_log();
     for server in [A, B, DEAD] {
         harness
             .input(Input::Check { id: harness.checks_of(server)[0], result: CheckResult::Skipped });
@@ -167,7 +167,7 @@ fn a_script_that_vanishes_for_all_servers_changes_nothing() {
         harness.unable(server, 0);
         assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
     }
-    assert!(!harness.told().iter().any(|line| line.starts_with("run ")));
+    assert!(!harness.take_log().iter().any(|line| line.starts_with("run ")));
 }
 
 #[test]
@@ -181,13 +181,13 @@ fn a_server_that_fails_another_check_is_never_kept() {
 }
 
 #[test]
-fn beside_a_bad_response_it_is_down_but_the_table_is_not_emptied() {
+fn unable_check_fails_beside_a_bad_response_but_the_table_is_not_emptied() {
     for (more, left) in [("", A), ("sorry_server 203.0.113.99 80", "203.0.113.99:80")] {
         let mut harness = Harness::new(&two(more));
         let result = CheckResult::Down { failure: "HTTP 503".into(), has_response: true };
         harness.input(Input::Check { id: harness.checks_of(B)[0], result });
         harness.unable(A, 0);
-        assert!(harness.told().contains(&"run down 11".to_owned()));
+        assert!(harness.take_log().contains(&"run down 11".to_owned()));
         assert_eq!(harness.servers(), [format!("{left} 1")]);
         harness.up(B, 0);
         assert_eq!(harness.servers(), [format!("{B} 1")]);

@@ -34,11 +34,11 @@ impl Scripts {
             if words.contains("/refused") {
                 return None;
             }
-            let place = self.0.iter().position(|known| *known == words).unwrap_or_else(|| {
+            let index = self.0.iter().position(|known| *known == words).unwrap_or_else(|| {
                 self.0.push(words);
                 self.0.len() - 1
             });
-            Some(ScriptId(u32::try_from(place).unwrap()))
+            Some(ScriptId(u32::try_from(index).unwrap()))
         })
     }
 
@@ -71,7 +71,7 @@ pub(crate) struct Harness {
     pub(crate) changed: usize,
     pub(crate) stopped: bool,
     pub(crate) events: Vec<Event>,
-    told: Vec<String>,
+    log: Vec<String>,
 }
 
 impl Harness {
@@ -108,7 +108,7 @@ impl Harness {
             changed: 0,
             stopped: false,
             events: Vec::new(),
-            told: Vec::new(),
+            log: Vec::new(),
         };
         harness.settle();
         harness
@@ -119,17 +119,17 @@ impl Harness {
         while let Some(output) = self.core.poll_output() {
             assert!(!self.stopped, "{output:?} after the end");
             match output {
-                Output::Kernel => self.pull(),
-                Output::StartCheck(order) => {
-                    if order.suspended {
-                        self.suspended.push(order.id);
+                Output::Kernel => self.apply_changes(),
+                Output::StartCheck(request) => {
+                    if request.suspended {
+                        self.suspended.push(request.id);
                     }
-                    let id = order.id;
-                    assert!(self.checks.insert(id, order).is_none(), "{id:?} started twice");
+                    let id = request.id;
+                    assert!(self.checks.insert(id, request).is_none(), "{id:?} started twice");
                 }
                 Output::StopCheck(id) => {
                     self.suspended.retain(|suspended| *suspended != id);
-                    self.checks.remove(&id).expect("a check that runs is stopped");
+                    self.checks.remove(&id).expect("only a running check is stopped");
                 }
                 Output::SuspendCheck(id) => {
                     assert!(self.checks.contains_key(&id) && !self.suspended.contains(&id));
@@ -140,25 +140,25 @@ impl Harness {
                     self.suspended.retain(|suspended| *suspended != id);
                 }
                 Output::StartLookup(lookup) => {
-                    assert!(!self.lookups.contains(&lookup), "{lookup:?} asked twice");
+                    assert!(!self.lookups.contains(&lookup), "{lookup:?} started twice");
                     self.lookups.push(lookup);
                 }
                 Output::StopLookup(lookup) => {
-                    assert!(self.lookups.contains(&lookup), "{lookup:?} is not asked");
+                    assert!(self.lookups.contains(&lookup), "{lookup:?} is not running");
                     self.lookups.retain(|known| *known != lookup);
                 }
-                Output::Event(event) => self.tell(*event),
+                Output::Event(event) => self.record(*event),
                 Output::Stopped => self.stopped = true,
             }
         }
-        assert!(self.core.take_changes().is_empty(), "a change was not told");
+        assert!(self.core.take_changes().is_empty(), "a change was not announced");
         assert_eq!(&self.kernel, self.core.desired());
         self.core.check_invariants();
     }
 
-    fn pull(&mut self) {
+    fn apply_changes(&mut self) {
         let keys = self.core.take_changes();
-        assert!(!keys.is_empty(), "the kernel is to change, and nothing does");
+        assert!(!keys.is_empty(), "`Output::Kernel` without a change");
         for key in keys {
             let before = self.kernel.remove(&key);
             let wanted = self.core.desired().get(&key);
@@ -166,8 +166,8 @@ impl Harness {
             let notes = |entry: Option<&Entry>| {
                 entry.map(|it| [it.excluded(), it.undecided(), it.held_back()].map(<[_]>::to_vec))
             };
-            let news = differs || notes(before.as_deref()) != notes(wanted);
-            assert!(news, "{key} did not change");
+            let has_changed = differs || notes(before.as_deref()) != notes(wanted);
+            assert!(has_changed, "{key} did not change");
             self.changed += usize::from(differs);
             if let Some(entry) = wanted {
                 let service = self.kernel.insert(key, entry.service.clone());
@@ -181,18 +181,18 @@ impl Harness {
         }
     }
 
-    fn tell(&mut self, event: Event) {
-        self.told.push(event.to_string());
+    fn record(&mut self, event: Event) {
+        self.log.push(event.to_string());
         if let Some(notice) = &event.notice {
             let state = if notice.up { "UP" } else { "DOWN" };
             if let Some(script) = notice.script {
-                self.told.push(format!("run {}", self.scripts.words(script)));
+                self.log.push(format!("run {}", self.scripts.words(script)));
             }
             if notice.fifo {
-                self.told.push(format!("fifo {} {state}", notice.subject));
+                self.log.push(format!("fifo {} {state}", notice.subject));
             }
             if let Some(mail) = &notice.mail {
-                self.told.push(format!("mail {}: {}", mail.subject, mail.body));
+                self.log.push(format!("mail {}: {}", mail.subject, mail.body));
             }
         }
         self.events.push(event);
@@ -215,15 +215,15 @@ impl Harness {
 
     /// The checks of a server, given as address or address and port, in configuration order.
     pub(crate) fn checks_of(&self, server: &str) -> Vec<CheckId> {
-        let of = |order: &&CheckRequest| {
-            order.server.to_string() == server || order.server.ip().to_string() == server
+        let matches = |request: &&CheckRequest| {
+            request.server.to_string() == server || request.server.ip().to_string() == server
         };
-        self.checks.values().filter(of).map(|order| order.id).collect()
+        self.checks.values().filter(matches).map(|request| request.id).collect()
     }
 
     /// The n-th check of a server succeeds.
     pub(crate) fn up(&mut self, server: &str, n: usize) {
-        self.weigh(server, n, None);
+        self.report_weight(server, n, None);
     }
 
     /// Every check of a server succeeds.
@@ -231,7 +231,7 @@ impl Harness {
         (0..self.checks_of(server).len()).for_each(|n| self.up(server, n));
     }
 
-    pub(crate) fn weigh(&mut self, server: &str, n: usize, weight: Option<Weight>) {
+    pub(crate) fn report_weight(&mut self, server: &str, n: usize, weight: Option<Weight>) {
         let id = self.checks_of(server)[n];
         let result = CheckResult::Up { weight, detail: "connected".into() };
         self.input(Input::Check { id, result });
@@ -264,25 +264,31 @@ impl Harness {
         assert!(self.stopped);
     }
 
-    pub(crate) fn order(&mut self, service: &str, server: &str, order: OperatorCommand) {
-        self.order_at(&vs_key(service), address(server), order);
+    pub(crate) fn command(&mut self, service: &str, server: &str, command: OperatorCommand) {
+        self.command_at(&vs_key(service), address(server), command);
     }
 
-    pub(crate) fn order_at(&mut self, service: &VsKey, server: SocketAddr, order: OperatorCommand) {
-        let plan = self.core.plans().find(|plan| plan.key == *service).expect("it exists");
+    pub(crate) fn command_at(
+        &mut self,
+        service: &VsKey,
+        server: SocketAddr,
+        command: OperatorCommand,
+    ) {
+        let plan =
+            self.core.plans().find(|plan| plan.key == *service).expect("the virtual server exists");
         let (virtual_server, real_server) = (plan.label.to_string(), server.to_string());
-        self.order_for(&Target::RealServer { virtual_server, real_server }, order, None);
+        self.command_for(&Target::RealServer { virtual_server, real_server }, command, None);
     }
 
     /// Adds the records of a command, which expire after `lifetime`.
-    pub(crate) fn order_for(
+    pub(crate) fn command_for(
         &mut self,
         target: &Target,
-        order: OperatorCommand,
-        lasting: Option<Duration>,
+        command: OperatorCommand,
+        lifetime: Option<Duration>,
     ) {
         let after = |time: Duration| role::timestamp(self.now.unix + time);
-        let actions = match order {
+        let actions = match command {
             OperatorCommand::Weight(weight) => {
                 vec![Action::Enable, Action::Weight { weight: Some(weight) }]
             }
@@ -298,7 +304,7 @@ impl Harness {
             by: "root".into(),
             node: "lb1".into(),
             at: after(Duration::ZERO),
-            until: lasting.map(after),
+            until: lifetime.map(after),
             local: false,
         }));
         self.core.set_overrides(&self.overrides, self.now);
@@ -337,18 +343,22 @@ impl Harness {
     }
 
     fn lookup(&self, name: &str) -> Lookup {
-        self.lookups.iter().find(|lookup| lookup.name == name).expect("it is asked").clone()
+        self.lookups
+            .iter()
+            .find(|lookup| lookup.name == name)
+            .expect("the lookup is running")
+            .clone()
     }
 
     /// Takes the logged lines, without those about checks.
-    pub(crate) fn told(&mut self) -> Vec<String> {
-        let told = std::mem::take(&mut self.told);
-        told.into_iter().filter(|line| !line.contains("_CHECK of service")).collect()
+    pub(crate) fn take_log(&mut self) -> Vec<String> {
+        let lines = std::mem::take(&mut self.log);
+        lines.into_iter().filter(|line| !line.contains("_CHECK of service")).collect()
     }
 
     /// Takes all logged lines.
-    pub(crate) fn told_all(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.told)
+    pub(crate) fn take_full_log(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.log)
     }
 
     /// The table as text: `TCP 198.51.100.1:80 rr` and `-> 203.0.113.11:80 1`.

@@ -3,8 +3,8 @@
 
 mod harness;
 
+mod check_state;
 mod checks;
-mod memory;
 mod notices;
 mod overrides;
 mod properties;

@@ -8,9 +8,10 @@ use crate::harness::{Harness, OperatorCommand, rs, rs_with, secs, vs};
 use crate::{A, B, VS, two};
 
 #[test]
-fn rs_init_notifies_tells_of_servers_that_start_up_as_2_2_7() {
+fn rs_init_notifies_reports_servers_that_start_up_as_2_2_7() {
     let mut harness = Harness::new(&format!("global_defs {{\n rs_init_notifies\n}}\n{}", two("")));
-    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    let fifo: Vec<_> =
+        harness.take_log().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert_eq!(
         fifo,
         [
@@ -22,13 +23,13 @@ fn rs_init_notifies_tells_of_servers_that_start_up_as_2_2_7() {
 }
 
 #[test]
-fn a_stop_without_omega_tells_nobody_as_2_2_7() {
+fn stop_without_omega_sends_no_notifications_as_2_2_7() {
     let mut harness = Harness::new(&two("inhibit_on_failure"));
     harness.down(B, 0);
-    harness.told();
+    harness.take_log();
     harness.stop();
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Shutting down service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "Shutting down (inhibited) service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80",
@@ -36,18 +37,18 @@ fn a_stop_without_omega_tells_nobody_as_2_2_7() {
     );
     assert!(harness.table().is_empty() && harness.checks.is_empty());
     harness.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
-    harness.order(VS, A, OperatorCommand::Disable);
-    assert!(harness.told().is_empty());
+    harness.command(VS, A, OperatorCommand::Disable);
+    assert!(harness.take_log().is_empty());
 }
 
 #[test]
-fn a_stop_with_omega_tells_everybody_as_2_2_7() {
+fn stop_with_omega_sends_all_notifications_as_2_2_7() {
     let mut harness = Harness::new(&two("omega\nsmtp_alert"));
     harness.down(B, 0);
-    harness.told();
+    harness.take_log();
     harness.stop();
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Shutting down service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 11",
@@ -62,21 +63,21 @@ fn a_stop_with_omega_tells_everybody_as_2_2_7() {
 }
 
 #[test]
-fn a_stop_may_leave_the_table() {
+fn stop_with_keep_leaves_the_table() {
     let mut harness = Harness::new(&two("omega"));
-    harness.told();
+    harness.take_log();
     harness.input(Input::Stop { keep: true });
-    assert!(harness.stopped && harness.told().is_empty());
+    assert!(harness.stopped && harness.take_log().is_empty());
     assert_eq!(harness.servers().len(), 2);
     assert!(harness.checks.is_empty());
 }
 
 #[test]
-fn mail_goes_out_for_each_check_or_only_for_the_server() {
+fn mail_is_sent_for_each_check_unless_no_checker_emails() {
     let server = rs_with(11, "", "TCP_CHECK {\n }\n PING_CHECK {\n }");
     let text = vs(&server.replace("smtp_alert off", ""));
     let mails = |harness: &mut Harness| -> Vec<String> {
-        harness.told_all().into_iter().filter(|line| line.starts_with("mail")).collect()
+        harness.take_full_log().into_iter().filter(|line| line.starts_with("mail")).collect()
     };
     let mut harness = Harness::new(&text);
     assert!(mails(&mut harness).is_empty());
@@ -112,10 +113,10 @@ fn mail_goes_out_for_each_check_or_only_for_the_server() {
 }
 
 #[test]
-fn mail_about_the_quorum_has_keepalived_s_numbers() {
+fn quorum_mail_has_the_same_numbers_as_keepalived() {
     let text = two("smtp_alert\nquorum 2\nhysteresis 1\nalpha");
     let mails = |harness: &mut Harness| -> Vec<String> {
-        harness.told().into_iter().filter(|line| line.starts_with("mail")).collect()
+        harness.take_log().into_iter().filter(|line| line.starts_with("mail")).collect()
     };
     let mut harness = Harness::new(&text.replace("hysteresis 1", ""));
     harness.all_up(A);
@@ -130,7 +131,7 @@ fn mail_about_the_quorum_has_keepalived_s_numbers() {
 }
 
 #[test]
-fn the_snapshot_says_what_is_and_why() {
+fn snapshot_shows_states_and_causes() {
     let mut harness = Harness::new(&two("quorum 2"));
     harness.up(A, 0);
     harness.down(B, 0);
@@ -147,7 +148,7 @@ fn the_snapshot_says_what_is_and_why() {
         [("notify_up".into(), "up".into()), ("notify_down".into(), "down".into())]
     );
     assert_eq!(b.checks[0].state, Health::Down);
-    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(20)) });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(20)) });
     let all = harness.core.snapshot(&mut (), harness.now);
     assert_eq!(
         all[0].real_servers[0].order,
@@ -156,7 +157,7 @@ fn the_snapshot_says_what_is_and_why() {
 }
 
 #[test]
-fn the_state_is_unknown_until_something_is_known() {
+fn state_is_unknown_until_a_result_decides_it() {
     let state =
         |harness: &Harness| harness.core.snapshot(&mut (), harness.now)[0].real_servers[0].state;
     let checks = "TCP_CHECK {\n }\n PING_CHECK {\n }";
@@ -192,7 +193,7 @@ fn records_carry_cause_and_severity() {
 
 /// The dump file and SNMP have no state "unknown".
 #[test]
-fn a_server_without_a_result_is_shown_as_the_alpha_of_its_check_says() {
+fn server_without_a_result_is_shown_according_to_alpha() {
     for (server, check, up) in
         [("", "", true), ("alpha", "", false), ("", "alpha", false), ("alpha", "alpha off", true)]
     {

@@ -9,8 +9,8 @@ use crate::{A, B, VS, two};
 #[test]
 fn drain_takes_no_new_connections_and_ends_when_none_is_open() {
     let mut harness = Harness::new(&two(""));
-    harness.told();
-    harness.order(VS, A, OperatorCommand::Drain { deadline: None });
+    harness.take_log();
+    harness.command(VS, A, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
     let draining = harness.core.draining();
     assert_eq!(draining.len(), 1);
@@ -19,12 +19,12 @@ fn drain_takes_no_new_connections_and_ends_when_none_is_open() {
     harness.connections(VS, A, 0, 1);
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
     assert_eq!(
-        harness.told()[0],
+        harness.take_log()[0],
         "Draining service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80"
     );
     harness.connections(VS, A, 0, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["Drained service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80: no open connections"]
     );
     assert_eq!(harness.servers(), [format!("{B} 1")]);
@@ -32,14 +32,14 @@ fn drain_takes_no_new_connections_and_ends_when_none_is_open() {
     harness.down(A, 0);
     harness.up(A, 0);
     assert_eq!(harness.servers(), [format!("{B} 1")], "a check does not undo it");
-    harness.order(VS, A, OperatorCommand::Enable);
+    harness.command(VS, A, OperatorCommand::Enable);
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
-fn connections_that_are_closing_hold_a_drain_for_ten_seconds() {
+fn closing_connections_delay_a_drain_for_ten_seconds() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Drain { deadline: None });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: None });
     harness.connections(VS, A, 0, 2);
     harness.pass(secs(9));
     harness.connections(VS, A, 0, 2);
@@ -55,10 +55,10 @@ fn connections_that_are_closing_hold_a_drain_for_ten_seconds() {
 }
 
 #[test]
-fn what_udp_has_is_not_closing() {
+fn inactive_udp_connections_keep_a_drain_open() {
     let mut harness = Harness::new(&two("").replace("protocol TCP", "protocol UDP"));
     let key = harness.core.plans().next().unwrap().key.clone();
-    harness.order_at(&key, address(A), OperatorCommand::Drain { deadline: None });
+    harness.command_at(&key, address(A), OperatorCommand::Drain { deadline: None });
     let count = |inactive| Input::Connections {
         service: key.clone(),
         server: address(A),
@@ -76,15 +76,15 @@ fn what_udp_has_is_not_closing() {
 #[test]
 fn drain_ends_at_its_deadline() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
     // The three closing connections do not count as left.
     harness.connections(VS, A, 2, 3);
     harness.pass(secs(29));
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
-    harness.told();
+    harness.take_log();
     harness.pass(secs(1));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["Drained service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80: deadline reached, 2 \
          connections left"]
     );
@@ -93,9 +93,9 @@ fn drain_ends_at_its_deadline() {
 }
 
 #[test]
-fn a_draining_server_that_fails_is_out_at_once() {
+fn draining_server_that_fails_is_removed_at_once() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
     harness.down(A, 0);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     assert_eq!(harness.core.poll_timeout(), None);
@@ -103,38 +103,38 @@ fn a_draining_server_that_fails_is_out_at_once() {
 }
 
 #[test]
-fn what_is_open_goes_on_while_the_sorry_server_answers() {
+fn drain_continues_while_the_sorry_server_is_in_use() {
     let mut harness = Harness::new(&two("quorum 2\nsorry_server 203.0.113.99 80"));
-    harness.order(VS, A, OperatorCommand::Drain { deadline: None });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: None });
     assert_eq!(
         harness.servers(),
         [format!("{A} 0"), "203.0.113.99:80 1".into()],
-        "a drained server weighs nothing for the quorum"
+        "a drained server does not count for the quorum"
     );
-    harness.order(VS, A, OperatorCommand::Enable);
+    harness.command(VS, A, OperatorCommand::Enable);
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
-fn disable_takes_out_at_once_or_weighs_nothing() {
+fn disable_removes_the_server_or_sets_weight_zero() {
     let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, "inhibit_on_failure"), rs(12, ""))));
-    harness.order(VS, A, OperatorCommand::Disable);
-    harness.order(VS, B, OperatorCommand::Disable);
+    harness.command(VS, A, OperatorCommand::Disable);
+    harness.command(VS, B, OperatorCommand::Disable);
     assert_eq!(harness.servers(), [format!("{A} 0")]);
-    let told = harness.told();
-    assert!(told.iter().any(|line| line.starts_with("Lost quorum")), "{told:?}");
-    harness.order(VS, B, OperatorCommand::Drain { deadline: None });
-    assert_eq!(harness.servers(), [format!("{A} 0")], "it is out already");
+    let log = harness.take_log();
+    assert!(log.iter().any(|line| line.starts_with("Lost quorum")), "{log:?}");
+    harness.command(VS, B, OperatorCommand::Drain { deadline: None });
+    assert_eq!(harness.servers(), [format!("{A} 0")], "it is already removed");
 }
 
 /// The kernel sends clients that are bound to a server to it, regardless of its weight.
 #[test]
-fn an_inhibited_server_that_is_ordered_out_keeps_no_clients() {
+fn overridden_inhibited_server_keeps_no_persistent_clients() {
     for binding in ["lb_algo rr\n persistence_timeout 300", "lb_algo dh"] {
         let text = vs(&format!("inhibit_on_failure\n{}{}", rs(11, ""), rs(12, "")));
         let mut harness = Harness::new(&text.replace("lb_algo rr", binding));
-        harness.order(VS, A, OperatorCommand::Disable);
-        harness.order(VS, B, OperatorCommand::Drain { deadline: None });
+        harness.command(VS, A, OperatorCommand::Disable);
+        harness.command(VS, B, OperatorCommand::Drain { deadline: None });
         assert_eq!(harness.servers(), [format!("{B} 0")], "{binding}");
         harness.connections(VS, B, 0, 0);
         assert!(harness.servers().is_empty(), "{binding}");
@@ -142,30 +142,34 @@ fn an_inhibited_server_that_is_ordered_out_keeps_no_clients() {
 }
 
 #[test]
-fn a_weight_by_order_counts_until_enable() {
+fn weight_override_applies_until_enable() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Weight(9));
+    harness.command(VS, A, OperatorCommand::Weight(9));
     assert_eq!(harness.servers(), [format!("{A} 9"), format!("{B} 1")]);
-    harness.weigh(A, 0, Some(Weight::Add(100)));
+    harness.report_weight(A, 0, Some(Weight::Add(100)));
     assert_eq!(harness.servers(), [format!("{A} 9"), format!("{B} 1")]);
-    harness.order(VS, A, OperatorCommand::Disable);
-    harness.order(VS, A, OperatorCommand::Weight(4));
-    assert_eq!(harness.servers(), [format!("{A} 4"), format!("{B} 1")], "the latest counts");
-    harness.order(VS, A, OperatorCommand::Enable);
+    harness.command(VS, A, OperatorCommand::Disable);
+    harness.command(VS, A, OperatorCommand::Weight(4));
+    assert_eq!(
+        harness.servers(),
+        [format!("{A} 4"), format!("{B} 1")],
+        "the latest override applies"
+    );
+    harness.command(VS, A, OperatorCommand::Enable);
     assert_eq!(harness.servers(), [format!("{A} 101"), format!("{B} 1")]);
-    harness.told();
-    harness.order(VS, A, OperatorCommand::Enable);
-    assert!(harness.told().is_empty());
+    harness.take_log();
+    harness.command(VS, A, OperatorCommand::Enable);
+    assert!(harness.take_log().is_empty());
 }
 
 #[test]
-fn an_order_for_a_name_applies_to_all_its_addresses_until_enable() {
+fn override_for_a_name_applies_to_all_its_addresses_until_enable() {
     let text = vs(" real_server web.example.com 80 {\n }\n");
     let mut harness = Harness::new(&text);
     harness.resolve_to("web.example.com", &["203.0.113.11"]);
     let name =
         Target::RealServer { virtual_server: "all".into(), real_server: "web.example.com".into() };
-    harness.order_for(&name, OperatorCommand::Disable, None);
+    harness.command_for(&name, OperatorCommand::Disable, None);
     let mut harness = harness.successor(&text, &harness.core.save());
     harness.reload(&text.replace("lb_algo rr", "lb_algo wrr"));
     harness.resolve_to("web.example.com", &["203.0.113.12"]);
@@ -174,7 +178,7 @@ fn an_order_for_a_name_applies_to_all_its_addresses_until_enable() {
     harness.reload(&text);
     harness.resolve_to("web.example.com", &["203.0.113.12"]);
     assert!(harness.servers().is_empty());
-    harness.order_for(&name, OperatorCommand::Enable, None);
+    harness.command_for(&name, OperatorCommand::Enable, None);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
@@ -182,8 +186,8 @@ fn an_order_for_a_name_applies_to_all_its_addresses_until_enable() {
 fn an_override_for_an_address_expires_by_the_monotonic_clock() {
     let mut harness = Harness::new(&two(""));
     let target = Target::Address { ip: address(A).ip(), port: None };
-    harness.order(VS, A, OperatorCommand::Weight(7));
-    harness.order_for(&target, OperatorCommand::Disable, Some(secs(60)));
+    harness.command(VS, A, OperatorCommand::Weight(7));
+    harness.command_for(&target, OperatorCommand::Disable, Some(secs(60)));
     let states = harness.core.states(Some(&target), |_| Default::default());
     let shown: Vec<_> =
         states.iter().map(|it| (&*it.state, it.usable, it.usable_in_backend)).collect();
@@ -208,7 +212,7 @@ fn clients_of_a_drained_server_go_elsewhere_whatever_the_scheduler() {
             entry.service.flags.contains(netlink::ipvs::SchedulerFlags::FLAG_1)
         };
         assert!(!fallback(&harness));
-        harness.order(VS, A, OperatorCommand::Drain { deadline: None });
+        harness.command(VS, A, OperatorCommand::Drain { deadline: None });
         assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
         assert_eq!(fallback(&harness), falls_back, "{scheduler}");
         harness.connections(VS, A, 0, 0);
@@ -219,7 +223,7 @@ fn clients_of_a_drained_server_go_elsewhere_whatever_the_scheduler() {
 
 /// Otherwise `drain all ADDRESS:80` would miss it, and the operator would switch off a server that still has clients.
 #[test]
-fn a_server_is_also_called_by_the_ports_that_the_file_gives_it() {
+fn server_is_also_matched_by_its_configured_ports() {
     for service in ["fwmark 1", "198.51.100.1 80"] {
         let harness = Harness::new(&format!(
             "virtual_server {service} {{\n lb_algo rr\n lb_kind DR\n protocol TCP\n \

@@ -140,14 +140,14 @@ enum Step {
     Pass(u64),
     Reload(Vec<Option<Service>>),
     ReloadSame,
-    Die,
+    Crash,
 }
 
 fn adjustment() -> impl Strategy<Value = Weight> {
     prop_oneof![(0u32..5).prop_map(Weight::Set), (-4i64..5).prop_map(Weight::Add)]
 }
 
-fn order() -> impl Strategy<Value = OperatorCommand> {
+fn any_command() -> impl Strategy<Value = OperatorCommand> {
     prop_oneof![
         (0u32..5).prop_map(OperatorCommand::Weight),
         proptest::option::of(1u64..20)
@@ -165,32 +165,32 @@ fn step() -> impl Strategy<Value = Step> {
         8 => any::<usize>().prop_map(Step::Down),
         4 => (any::<usize>(), answers).prop_map(|(n, answers)| Step::Resolve(n, answers)),
         1 => any::<usize>().prop_map(Step::FailLookup),
-        4 => (any::<usize>(), any::<usize>(), order()).prop_map(|(v, s, o)| Step::OperatorCommand(v, s, o)),
+        4 => (any::<usize>(), any::<usize>(), any_command()).prop_map(|(v, s, o)| Step::OperatorCommand(v, s, o)),
         2 => (0u64..2).prop_map(Step::Connections),
         1 => (0u8..3, any::<bool>()).prop_map(|(n, present)| Step::Address(n, present)),
         2 => (0u64..15).prop_map(Step::Pass),
         2 => file().prop_map(Step::Reload),
         1 => Just(Step::ReloadSame),
-        1 => Just(Step::Die),
+        1 => Just(Step::Crash),
     ]
 }
 
 /// Tracks the state that is visible from outside the core.
 #[derive(Default)]
-struct Onlooker {
+struct Observer {
     /// The last result of each check that runs.
     results: HashMap<CheckId, bool>,
     /// The last reported state of each real and virtual server; dropped when it is removed.
-    told: HashMap<String, bool>,
+    reported: HashMap<String, bool>,
     seen: usize,
     /// Skips the checks, because servers of overlapping blocks cannot be distinguished.
-    blind: bool,
+    is_disabled: bool,
 }
 
-impl Onlooker {
-    fn check_drift(&mut self, harness: &Harness) {
+impl Observer {
+    fn verify(&mut self, harness: &Harness) {
         self.results.retain(|id, _| harness.checks.contains_key(id));
-        if self.blind {
+        if self.is_disabled {
             return;
         }
         for event in &harness.events[self.seen..] {
@@ -198,21 +198,21 @@ impl Onlooker {
         }
         self.seen = harness.events.len();
         for (id, up) in &self.results {
-            let order = &harness.checks[id];
-            let mine =
-                |vs: &&std::sync::Arc<standfast_ipvs::core::VsPlan>| vs.name == order.service;
-            let plan = harness.core.plans().find(mine).expect("its virtual server");
+            let request = &harness.checks[id];
+            let is_owner =
+                |vs: &&std::sync::Arc<standfast_ipvs::core::VsPlan>| vs.name == request.service;
+            let plan = harness.core.plans().find(is_owner).expect("its virtual server");
             for (key, _) in &plan.services {
-                let there = harness.kernel.destination(key, &order.server);
+                let destination = harness.kernel.destination(key, &request.server);
                 assert!(
-                    *up || there.is_none_or(|there| there.weight == 0),
-                    "{} failed and weighs {there:?}",
-                    order.server
+                    *up || destination.is_none_or(|destination| destination.weight == 0),
+                    "{} failed but has the destination {destination:?}",
+                    request.server
                 );
             }
         }
         for plan in harness.core.plans() {
-            let up = self.told.get(&*plan.name);
+            let up = self.reported.get(&*plan.name);
             let Some(sorry) = &plan.sorry else { continue };
             for (key, _) in &plan.services {
                 let weight = harness.kernel.destination(key, &sorry.address).map(|d| d.weight);
@@ -224,7 +224,8 @@ impl Onlooker {
                 assert_eq!(weight, expected, "sorry server of {}", plan.name);
                 let entry = harness.kernel.get(key).expect("it is in the table");
                 let others = entry.destinations().filter(|(address, _)| *address != sorry.address);
-                let weight: u64 = others.map(|(_, there)| u64::from(there.weight)).sum();
+                let weight: u64 =
+                    others.map(|(_, destination)| u64::from(destination.weight)).sum();
                 assert!(up != Some(&false) || weight == 0, "{} has a sorry server", plan.name);
             }
         }
@@ -236,18 +237,18 @@ impl Onlooker {
                 Some(server) => format!("{} {}", server.name, event.service_name),
                 None => event.service_name.to_string(),
             };
-            let before = self.told.insert(name, notice.up);
+            let before = self.reported.insert(name, notice.up);
             // A virtual server that starts down is reported again if it gets a sorry server later.
             let again = matches!(&event.kind, EventKind::QuorumLost(quorum) if quorum.initial);
-            assert!(before != Some(notice.up) || again, "told twice: {event}");
+            assert!(before != Some(notice.up) || again, "reported twice: {event}");
         }
         match &event.kind {
             EventKind::ServerRemoved { .. } => {
                 let server = event.server.as_ref().expect("a server");
-                self.told.remove(&format!("{} {}", server.name, event.service_name));
+                self.reported.remove(&format!("{} {}", server.name, event.service_name));
             }
             EventKind::VirtualServerAdded => {
-                self.told.remove(&*event.service_name);
+                self.reported.remove(&*event.service_name);
             }
             _ => {}
         }
@@ -259,23 +260,23 @@ fn nth<T: Clone>(list: impl Iterator<Item = T>, n: usize) -> Option<T> {
     (!list.is_empty()).then(|| list[n % list.len()].clone())
 }
 
-fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
+fn run_steps(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
     let mut file = text(first, overlap);
     let mut harness = Harness::new(&file);
-    let mut onlooker = Onlooker { blind: overlap, ..Onlooker::default() };
-    onlooker.check_drift(&harness);
+    let mut observer = Observer { is_disabled: overlap, ..Observer::default() };
+    observer.verify(&harness);
     for step in steps {
         match step {
             Step::Up(n) => {
                 if let Some(id) = nth(harness.checks.keys().copied(), n) {
-                    onlooker.results.insert(id, true);
+                    observer.results.insert(id, true);
                     let result = CheckResult::Up { weight: None, detail: "fine".into() };
                     harness.input(Input::Check { id, result });
                 }
             }
             Step::Weight(n, adjustment) => {
                 if let Some(id) = nth(harness.checks.keys().copied(), n) {
-                    onlooker.results.insert(id, true);
+                    observer.results.insert(id, true);
                     let weight = Some(adjustment);
                     harness.input(Input::Check {
                         id,
@@ -285,7 +286,7 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
             }
             Step::Down(n) => {
                 if let Some(id) = nth(harness.checks.keys().copied(), n) {
-                    onlooker.results.insert(id, false);
+                    observer.results.insert(id, false);
                     let result =
                         CheckResult::Down { failure: "refused".into(), has_response: false };
                     harness.input(Input::Check { id, result });
@@ -307,13 +308,13 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
                     harness.input(Input::LookupFailed { lookup, reason: "refused".into() });
                 }
             }
-            Step::OperatorCommand(v, s, order) => {
+            Step::OperatorCommand(v, s, command) => {
                 let keys: Vec<VsKey> = harness.core.plans().map(|plan| plan.key.clone()).collect();
                 let all = harness.core.snapshot(&mut (), harness.now);
                 let Some(v) = nth(0..keys.len(), v) else { continue };
                 let servers = all[v].real_servers.iter().filter_map(|server| server.address);
                 if let Some(server) = nth(servers, s) {
-                    harness.order_at(&keys[v], server, order);
+                    harness.command_at(&keys[v], server, command);
                 }
             }
             Step::Connections(active) => {
@@ -342,16 +343,16 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
                     assert!(matches!(event.kind, EventKind::OverrideConflict { .. }), "{event}");
                 }
             }
-            Step::Die => {
+            Step::Crash => {
                 let saved = harness.core.save();
                 let successor = harness.successor(&file, &saved);
                 assert_eq!(successor.kernel, harness.kernel);
                 assert_eq!(successor.core.save(), saved);
-                let told: Vec<_> = successor.events.iter().map(ToString::to_string).collect();
-                assert_eq!(told, Vec::<String>::new());
+                let reported: Vec<_> = successor.events.iter().map(ToString::to_string).collect();
+                assert_eq!(reported, Vec::<String>::new());
                 // Check ids restart from zero.
-                let results = std::mem::take(&mut onlooker.results);
-                let place = |harness: &Harness, id: &CheckId| {
+                let results = std::mem::take(&mut observer.results);
+                let index = |harness: &Harness, id: &CheckId| {
                     harness.checks.keys().position(|other| other == id)
                 };
                 let same_order = harness.checks.len() == successor.checks.len()
@@ -361,23 +362,23 @@ fn play(first: &[Option<Service>], steps: Vec<Step>, overlap: bool) {
                     });
                 if same_order {
                     for (id, up) in results {
-                        let n = place(&harness, &id).expect("it runs");
-                        onlooker.results.insert(*successor.checks.keys().nth(n).unwrap(), up);
+                        let n = index(&harness, &id).expect("the check is running");
+                        observer.results.insert(*successor.checks.keys().nth(n).unwrap(), up);
                     }
                 }
                 harness = successor;
-                onlooker.seen = 0;
+                observer.seen = 0;
             }
         }
-        onlooker.check_drift(&harness);
+        observer.verify(&harness);
     }
     harness.stop();
     assert!(harness.kernel.is_empty() && harness.checks.is_empty() && harness.lookups.is_empty());
     if overlap {
         return;
     }
-    for event in &harness.events[onlooker.seen..] {
-        onlooker.event(event);
+    for event in &harness.events[observer.seen..] {
+        observer.event(event);
     }
 }
 
@@ -385,18 +386,18 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_the_table_follows(
+    fn table_matches_reported_states_after_any_steps(
         first in file(),
         steps in proptest::collection::vec(step(), 1..60),
     ) {
-        play(&first, steps, false);
+        run_steps(&first, steps, false);
     }
 
     #[test]
-    fn several_blocks_for_the_same_packets_do_no_harm(
+    fn overlapping_virtual_servers_keep_the_invariants(
         first in file(),
         steps in proptest::collection::vec(step(), 1..60),
     ) {
-        play(&first, steps, true);
+        run_steps(&first, steps, true);
     }
 }

@@ -11,10 +11,10 @@ fn three(body: &str) -> String {
 }
 
 #[test]
-fn servers_start_as_up_and_only_the_quorum_is_told_as_2_2_7() {
+fn servers_start_up_and_only_the_quorum_is_reported_as_2_2_7() {
     let mut harness = Harness::new(&three("quorum 2"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Gained quorum 2+0=2 <= 3 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
@@ -23,16 +23,16 @@ fn servers_start_as_up_and_only_the_quorum_is_told_as_2_2_7() {
     );
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), format!("{C} 1")]);
     harness.all_up(A);
-    assert!(harness.told().is_empty());
+    assert!(harness.take_log().is_empty());
 }
 
 #[test]
 fn a_first_failure_takes_a_server_out_and_a_success_brings_it_back_as_2_2_7() {
     let mut harness = Harness::new(&two(""));
-    harness.told();
+    harness.take_log();
     harness.down(A, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Removing service [203.0.113.11]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 11",
@@ -42,7 +42,7 @@ fn a_first_failure_takes_a_server_out_and_a_success_brings_it_back_as_2_2_7() {
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     harness.up(A, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
             "run up 11",
@@ -64,13 +64,13 @@ fn one_result_changes_one_service() {
 }
 
 #[test]
-fn the_quorum_is_lost_below_and_gained_at_it_as_2_2_7() {
+fn quorum_is_lost_below_and_gained_at_the_threshold_as_2_2_7() {
     let mut harness = Harness::new(&three("quorum 2"));
     harness.down(A, 0);
-    harness.told();
+    harness.take_log();
     harness.down(B, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Removing service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "run down 12",
@@ -82,23 +82,23 @@ fn the_quorum_is_lost_below_and_gained_at_it_as_2_2_7() {
     );
     assert_eq!(harness.servers(), [format!("{C} 1")], "without a sorry server the rest stays");
     harness.up(B, 0);
-    let told = harness.told();
-    assert_eq!(told[0], "Adding service [203.0.113.12]:tcp:80 to VS [198.51.100.1]:tcp:80");
-    assert_eq!(told[3], "Gained quorum 2+0=2 <= 2 for VS [198.51.100.1]:tcp:80");
-    assert_eq!(told[5], "fifo VS [198.51.100.1]:tcp:80 UP");
+    let log = harness.take_log();
+    assert_eq!(log[0], "Adding service [203.0.113.12]:tcp:80 to VS [198.51.100.1]:tcp:80");
+    assert_eq!(log[3], "Gained quorum 2+0=2 <= 2 for VS [198.51.100.1]:tcp:80");
+    assert_eq!(log[5], "fifo VS [198.51.100.1]:tcp:80 UP");
 }
 
 #[test]
-fn hysteresis_widens_both_ways_and_the_sorry_server_answers_meanwhile_as_2_2_7() {
+fn hysteresis_delays_both_transitions_of_the_sorry_server_as_2_2_7() {
     let mut harness = Harness::new(&three("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80"));
-    assert_eq!(harness.told()[0], "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80");
+    assert_eq!(harness.take_log()[0], "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80");
     harness.down(A, 0);
     harness.down(B, 0);
-    assert!(!harness.told().iter().any(|line| line.contains("quorum")));
+    assert!(!harness.take_log().iter().any(|line| line.contains("quorum")));
     assert_eq!(harness.servers(), [format!("{C} 1")]);
     harness.down(C, 0);
     assert_eq!(
-        harness.told()[3..],
+        harness.take_log()[3..],
         [
             "Lost quorum 2-1=1 > 0 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -110,11 +110,11 @@ fn hysteresis_widens_both_ways_and_the_sorry_server_answers_meanwhile_as_2_2_7()
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
     harness.up(C, 0);
     harness.up(B, 0);
-    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "what is up waits for the quorum");
-    harness.told();
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "servers that are up wait for the quorum");
+    harness.take_log();
     harness.up(A, 0);
     assert_eq!(
-        harness.told()[3..],
+        harness.take_log()[3..],
         [
             "Gained quorum 2+1=3 <= 3 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
@@ -133,34 +133,34 @@ fn inhibited_servers_and_sorry_servers_stay_with_weight_zero_as_2_2_7() {
     let mut harness = Harness::new(&text);
     let sorry = |weight| format!("203.0.113.99:80 {weight}");
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
-    harness.told();
+    harness.take_log();
     harness.down(A, 0);
-    let told = harness.told();
-    assert_eq!(told[0], "Disabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
-    assert_eq!(told[6], "Enabling sorry server [203.0.113.99]:tcp:80 to VS [198.51.100.1]:tcp:80");
+    let log = harness.take_log();
+    assert_eq!(log[0], "Disabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
+    assert_eq!(log[6], "Enabling sorry server [203.0.113.99]:tcp:80 to VS [198.51.100.1]:tcp:80");
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
     harness.down(B, 0);
     harness.up(B, 0);
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 0"), sorry(1)]);
-    harness.told();
+    harness.take_log();
     harness.up(A, 0);
-    let told = harness.told();
-    assert_eq!(told[0], "Enabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
+    let log = harness.take_log();
+    assert_eq!(log[0], "Enabling service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80");
     assert_eq!(
-        told[6],
+        log[6],
         "Disabling sorry server [203.0.113.99]:tcp:80 from VS [198.51.100.1]:tcp:80"
     );
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1"), sorry(0)]);
 }
 
 #[test]
-fn alpha_starts_with_nobody_and_tells_of_the_first_result_as_2_2_7() {
+fn alpha_starts_without_servers_and_reports_the_first_result_as_2_2_7() {
     let mut harness = Harness::new(&two("alpha"));
-    assert!(harness.told().is_empty(), "no initial quorum_down without a sorry server");
+    assert!(harness.take_log().is_empty(), "no initial quorum_down without a sorry server");
     assert!(harness.servers().is_empty());
     harness.down(B, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Starting with service [203.0.113.12]:tcp:80 of VS [198.51.100.1]:tcp:80 down",
             "run down 12",
@@ -169,7 +169,7 @@ fn alpha_starts_with_nobody_and_tells_of_the_first_result_as_2_2_7() {
     );
     harness.up(A, 0);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
             "run up 11",
@@ -182,10 +182,10 @@ fn alpha_starts_with_nobody_and_tells_of_the_first_result_as_2_2_7() {
 }
 
 #[test]
-fn alpha_with_a_sorry_server_tells_that_it_starts_down_as_2_2_7() {
+fn alpha_with_a_sorry_server_reports_the_initial_down_state_as_2_2_7() {
     let mut harness = Harness::new(&two("alpha\nsorry_server 203.0.113.99 80"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Starting with quorum down 1-0=1 > 0 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -206,7 +206,7 @@ fn alpha_with_inhibit_starts_in_the_table_with_weight_zero_as_2_2_7() {
 }
 
 #[test]
-fn a_server_without_weight_counts_for_nothing_as_2_2_7() {
+fn server_with_weight_zero_does_not_count_as_2_2_7() {
     let text =
         vs(&format!("sorry_server 203.0.113.99 80\n{}{}", rs(11, "weight 0"), rs(12, "weight 1")));
     let mut harness = Harness::new(&text);
@@ -219,11 +219,11 @@ fn a_server_without_weight_counts_for_nothing_as_2_2_7() {
 
 /// Keepalived 2.2.7 computes a hysteresis of 4294967295 here.
 #[test]
-fn servers_that_all_weigh_nothing_leave_the_work_to_the_sorry_server() {
+fn sorry_server_is_used_if_all_weights_are_zero() {
     let text = vs(&format!("sorry_server 203.0.113.99 80\n{}", rs(11, "weight 0")));
     let mut harness = Harness::new(&text);
     assert_eq!(
-        harness.told()[0],
+        harness.take_log()[0],
         "Starting with quorum down 1-0=1 > 0 for VS [198.51.100.1]:tcp:80"
     );
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
@@ -232,31 +232,31 @@ fn servers_that_all_weigh_nothing_leave_the_work_to_the_sorry_server() {
 const FILE: &str = "track_file load {\n file /run/load\n}\n";
 
 #[test]
-fn the_quorum_waits_for_what_files_say_as_2_2_7() {
+fn quorum_waits_for_file_checks_as_2_2_7() {
     let server = rs_with(11, "weight 0", "FILE_CHECK {\n track_file load\n weight 1\n }");
     let text =
         FILE.to_owned() + &vs(&format!("sorry_server 203.0.113.99 80\n{server}{}", rs(12, "")));
     // 2.2.7 reads the value before it starts, so it never reports a transient quorum.
     let mut harness = Harness::new(&text);
-    assert!(harness.told().is_empty());
+    assert!(harness.take_log().is_empty());
     assert_eq!(harness.servers(), [format!("{A} 0"), format!("{B} 1")]);
     harness.down(B, 0);
-    assert!(harness.told().iter().all(|line| !line.contains("quorum")));
-    harness.weigh(A, 0, Some(Weight::Add(3)));
-    let told = harness.told();
-    assert!(told.iter().any(|line| line.starts_with("Gained quorum 1+0=1 <= 3")), "{told:?}");
+    assert!(harness.take_log().iter().all(|line| !line.contains("quorum")));
+    harness.report_weight(A, 0, Some(Weight::Add(3)));
+    let log = harness.take_log();
+    assert!(log.iter().any(|line| line.starts_with("Gained quorum 1+0=1 <= 3")), "{log:?}");
     assert_eq!(harness.servers(), [format!("{A} 3")]);
 }
 
 #[test]
-fn a_file_that_takes_the_quorum_away_at_the_start_is_told_once() {
+fn quorum_lost_by_a_file_at_the_start_is_reported_once() {
     let server = rs_with(11, "", "FILE_CHECK {\n track_file load\n }");
     let text = FILE.to_owned() + &vs(&format!("sorry_server 203.0.113.99 80\n{server}"));
     let mut harness = Harness::new(&text);
     harness.down(A, 0);
-    let told = harness.told();
-    let quorum: Vec<&String> = told.iter().filter(|line| line.contains("fifo VS")).collect();
-    assert_eq!(quorum, ["fifo VS [198.51.100.1]:tcp:80 DOWN"], "{told:?}");
+    let log = harness.take_log();
+    let quorum: Vec<&String> = log.iter().filter(|line| line.contains("fifo VS")).collect();
+    assert_eq!(quorum, ["fifo VS [198.51.100.1]:tcp:80 DOWN"], "{log:?}");
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
@@ -267,7 +267,7 @@ fn a_sorry_server_of_the_other_family_empties_no_service() {
     let mut harness = Harness::new(&text);
     harness.down(A, 0);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
-    assert!(!harness.told().iter().any(|line| line.contains("sorry server")));
+    assert!(!harness.take_log().iter().any(|line| line.contains("sorry server")));
     let tunnel = text.replace("2001:db8::99 80", "2001:db8::99 80\nsorry_server_lvs_method TUN");
     let mut harness = Harness::new(&tunnel);
     harness.down(A, 0);

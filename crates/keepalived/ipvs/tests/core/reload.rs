@@ -16,23 +16,23 @@ fn a_reload_of_the_same_file_does_nothing() {
     let mut harness = Harness::new(&text);
     harness.resolve_to("web.example.com", &["203.0.113.21"]);
     harness.down(A, 0);
-    harness.told_all();
+    harness.take_full_log();
     harness.changed = 0;
     let checks: Vec<_> = harness.checks.keys().copied().collect();
     harness.reload(&text);
-    assert!(harness.told_all().is_empty());
+    assert!(harness.take_full_log().is_empty());
     assert_eq!(harness.changed, 0);
     assert_eq!(harness.checks.keys().copied().collect::<Vec<_>>(), checks);
 }
 
 #[test]
-fn what_the_file_drops_goes_and_is_told_of_as_2_2_7() {
+fn removed_servers_leave_the_table_and_are_reported_as_2_2_7() {
     let text = format!("{}{}", two(""), vs_on("198.51.100.2 80", &rs(14, "")));
     let mut harness = Harness::new(&text);
-    harness.told();
+    harness.take_log();
     harness.reload(&vs(&rs(11, "")));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Removing Virtual Server [198.51.100.2]:tcp:80",
             "Removing service [203.0.113.14]:tcp:80 from VS [198.51.100.2]:tcp:80",
@@ -51,13 +51,13 @@ fn what_the_file_drops_goes_and_is_told_of_as_2_2_7() {
 }
 
 #[test]
-fn who_was_down_goes_without_a_word_as_2_2_7() {
+fn removed_down_server_sends_no_notification_as_2_2_7() {
     let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, ""), rs(12, "inhibit_on_failure"))));
     harness.down(B, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&vs(&rs(11, "")));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["Removing (inhibited) service [203.0.113.12]:tcp:80 from VS [198.51.100.1]:tcp:80"]
     );
     assert_eq!(harness.servers(), [format!("{A} 1")]);
@@ -67,7 +67,7 @@ fn who_was_down_goes_without_a_word_as_2_2_7() {
 fn a_failed_server_stays_out_and_returns_with_its_new_weight_as_2_2_7() {
     let mut harness = Harness::new(&two(""));
     harness.down(B, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&vs(&format!("{}{}", rs(11, "weight 5"), rs(12, "weight 7"))));
     let changed = |from, to, state: &str, n| {
         format!(
@@ -75,27 +75,27 @@ fn a_failed_server_stays_out_and_returns_with_its_new_weight_as_2_2_7() {
              VS [198.51.100.1]:tcp:80"
         )
     };
-    assert_eq!(harness.told(), [changed(1, 5, "", 11), changed(1, 7, "in", 12)]);
+    assert_eq!(harness.take_log(), [changed(1, 5, "", 11), changed(1, 7, "in", 12)]);
     assert_eq!(harness.servers(), [format!("{A} 5")]);
     harness.up(B, 0);
     assert_eq!(harness.servers(), [format!("{A} 5"), format!("{B} 7")]);
 }
 
 #[test]
-fn a_new_server_is_in_at_once_or_with_alpha_when_it_is_well_as_2_2_7() {
+fn new_server_is_added_at_once_or_with_alpha_after_a_success_as_2_2_7() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
-    harness.told();
+    harness.take_log();
     harness.reload(&two(""));
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["service [203.0.113.12]:tcp:80 is new in VS [198.51.100.1]:tcp:80"]
     );
     harness.reload(&vs(&format!("alpha\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, ""))));
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    harness.told();
+    harness.take_log();
     harness.down(C, 0);
-    assert_eq!(harness.told()[2], "fifo RS [203.0.113.13]:tcp:80 [198.51.100.1]:tcp:80 DOWN");
+    assert_eq!(harness.take_log()[2], "fifo RS [203.0.113.13]:tcp:80 [198.51.100.1]:tcp:80 DOWN");
     harness.up(C, 0);
     assert_eq!(harness.servers().len(), 3);
 }
@@ -106,10 +106,10 @@ fn a_changed_check_of_a_server_that_is_up_changes_nothing_yet_as_2_2_7() {
         let text = |check: &str| vs(&format!("{alpha}{}", rs_with(11, "", check)));
         let mut harness = Harness::new(&text("TCP_CHECK {\n }"));
         harness.up(A, 0);
-        harness.told();
+        harness.take_log();
         let before = harness.checks_of(A);
         harness.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
-        assert!(harness.told().is_empty(), "{alpha:?}");
+        assert!(harness.take_log().is_empty(), "{alpha:?}");
         assert_eq!(harness.servers(), [format!("{A} 1")]);
         assert_ne!(harness.checks_of(A), before);
         harness.down(A, 0);
@@ -119,17 +119,17 @@ fn a_changed_check_of_a_server_that_is_up_changes_nothing_yet_as_2_2_7() {
 
 #[test]
 fn a_changed_check_of_a_server_that_is_down_starts_over_as_2_2_7() {
-    for (alpha, there) in [("", true), ("alpha\n", false)] {
+    for (alpha, is_in_table) in [("", true), ("alpha\n", false)] {
         let text = |check: &str| vs(&format!("{alpha}{}", rs_with(11, "", check)));
         let mut harness = Harness::new(&text("TCP_CHECK {\n }"));
         harness.down(A, 0);
-        harness.told();
+        harness.take_log();
         harness.reload(&text("TCP_CHECK {\n connect_port 81\n }"));
-        assert_eq!(harness.servers() == [format!("{A} 1")], there, "{alpha:?}");
-        let told = harness.told();
-        if there {
+        assert_eq!(harness.servers() == [format!("{A} 1")], is_in_table, "{alpha:?}");
+        let log = harness.take_log();
+        if is_in_table {
             assert_eq!(
-                told[..3],
+                log[..3],
                 [
                     "Adding service [203.0.113.11]:tcp:80 to VS [198.51.100.1]:tcp:80",
                     "run up 11",
@@ -137,7 +137,7 @@ fn a_changed_check_of_a_server_that_is_down_starts_over_as_2_2_7() {
                 ]
             );
         } else {
-            assert!(told.is_empty(), "{told:?}");
+            assert!(log.is_empty(), "{log:?}");
             harness.up(A, 0);
             assert_eq!(harness.servers(), [format!("{A} 1")]);
         }
@@ -151,15 +151,15 @@ fn a_server_comes_back_when_its_failed_check_is_dropped_as_2_2_7() {
         let mut harness = Harness::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
         harness.up(A, 1);
         harness.down(A, 0);
-        harness.told();
+        harness.take_log();
         harness.reload(&text("PING_CHECK {\n }"));
         assert_eq!(harness.servers(), [format!("{A} 1")], "{alpha:?}");
-        assert_eq!(harness.told()[1], "run up 11");
+        assert_eq!(harness.take_log()[1], "run up 11");
     }
 }
 
 #[test]
-fn alpha_that_comes_and_goes_restarts_no_check() {
+fn toggling_alpha_restarts_no_check() {
     let mut harness = Harness::new(&two(""));
     harness.down(A, 0);
     let before: Vec<_> = harness.checks.keys().copied().collect();
@@ -170,7 +170,7 @@ fn alpha_that_comes_and_goes_restarts_no_check() {
 }
 
 #[test]
-fn a_reload_that_removes_alpha_lets_servers_without_a_result_in_as_2_2_7() {
+fn removing_alpha_adds_servers_without_a_result_as_2_2_7() {
     for more in ["", "delay_loop 3"] {
         let mut harness = Harness::new(&two("ha_suspend\nalpha"));
         assert!(harness.servers().is_empty());
@@ -185,24 +185,24 @@ fn a_moved_check_keeps_its_state() {
     let mut harness = Harness::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
     harness.down(A, 0);
     let mut before = harness.checks_of(A);
-    harness.told();
+    harness.take_log();
     harness.reload(&text("PING_CHECK {\n }\n TCP_CHECK {\n }"));
     before.sort_unstable();
     let mut after = harness.checks_of(A);
     after.sort_unstable();
     assert_eq!(before, after);
-    assert!(harness.told().is_empty() && harness.servers().is_empty());
+    assert!(harness.take_log().is_empty() && harness.servers().is_empty());
 }
 
 #[test]
-fn another_quorum_is_judged_at_once_as_2_2_7() {
+fn changed_quorum_is_evaluated_at_once_as_2_2_7() {
     let text = |quorum: &str| vs(&format!("{quorum}\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, "")));
     let mut harness = Harness::new(&text("quorum 3"));
     harness.down(A, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&text("quorum 1"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Gained quorum 1+0=1 <= 2 for VS [198.51.100.1]:tcp:80",
             "run quorum_up",
@@ -211,7 +211,7 @@ fn another_quorum_is_judged_at_once_as_2_2_7() {
     );
     harness.reload(&text("quorum 3"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Starting with quorum down 3-0=3 > 2 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -221,14 +221,14 @@ fn another_quorum_is_judged_at_once_as_2_2_7() {
 }
 
 #[test]
-fn a_sorry_server_may_come_change_and_go() {
+fn sorry_server_can_be_added_changed_and_removed() {
     let text = |sorry: &str| two(&format!("quorum 2\n{sorry}"));
     let mut harness = Harness::new(&text(""));
     harness.down(A, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&text("sorry_server 203.0.113.99 80"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Starting with quorum down 2-0=2 > 1 for VS [198.51.100.1]:tcp:80",
             "run quorum_down",
@@ -240,7 +240,7 @@ fn a_sorry_server_may_come_change_and_go() {
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
     harness.reload(&text("sorry_server 203.0.113.98 80"));
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "Removing sorry server [203.0.113.99]:tcp:80 from VS [198.51.100.1]:tcp:80",
             "Adding sorry server [203.0.113.98]:tcp:80 to VS [198.51.100.1]:tcp:80",
@@ -250,21 +250,21 @@ fn a_sorry_server_may_come_change_and_go() {
     harness.reload(&text(""));
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     assert_eq!(
-        harness.told()[0],
+        harness.take_log()[0],
         "Removing sorry server [203.0.113.98]:tcp:80 from VS [198.51.100.1]:tcp:80"
     );
 }
 
 /// Keepalived reports a transient loss of quorum here.
 #[test]
-fn other_servers_in_place_of_all_keep_the_quorum() {
+fn replacing_all_servers_keeps_the_quorum() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
-    harness.told();
+    harness.take_log();
     harness.reload(&vs(&rs(12, "")));
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     assert!(
         !harness
-            .told()
+            .take_log()
             .iter()
             .any(|line| line.contains("VS [198.51.100.1]:tcp:80 DOWN")
                 && line.starts_with("fifo VS"))
@@ -291,22 +291,22 @@ fn a_member_that_leaves_a_group_leaves_the_kernel() {
 }
 
 #[test]
-fn a_group_without_members_is_none_as_in_2_2_7() {
+fn empty_group_is_ignored_as_2_2_7() {
     let group = |members: &str| format!("virtual_server_group G {{\n {members}\n}}\n");
     let (empty, full, server) =
         (group(""), group("198.51.100.1 80"), vs_on("group G", &rs(11, "")));
-    assert_eq!(Harness::new(&format!("{empty}{server}")).told(), [""; 0]);
+    assert_eq!(Harness::new(&format!("{empty}{server}")).take_log(), [""; 0]);
     let mut harness = Harness::new(&format!("{empty}{full}{server}"));
     assert_eq!(harness.servers(), [format!("{A} 1")]);
-    harness.told();
+    harness.take_log();
     harness.reload(&format!("{server}{empty}"));
-    assert!(harness.told().contains(&"fifo VS [G]:0 DOWN".to_owned()));
+    assert!(harness.take_log().contains(&"fifo VS [G]:0 DOWN".to_owned()));
     assert!(harness.table().is_empty() && harness.checks.is_empty());
 }
 
 /// Keepalived ignores these changes.
 #[test]
-fn other_thresholds_scheduler_and_method_are_applied() {
+fn changed_thresholds_scheduler_and_method_are_applied() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
     let text = vs(&rs(11, "uthreshold 20\n lthreshold 10\n lvs_method DR"));
     harness.reload(&text.replace("lb_algo rr", "lb_algo wlc\n persistence_timeout 60"));
@@ -318,7 +318,7 @@ fn other_thresholds_scheduler_and_method_are_applied() {
 }
 
 #[test]
-fn inhibit_may_come_and_go_as_2_2_7() {
+fn inhibit_can_be_toggled_as_2_2_7() {
     let inhibited = |n, on: bool| rs(n, if on { "inhibit_on_failure" } else { "" });
     let text = |on: bool| {
         let servers = [(11, on), (12, on), (13, !on), (14, !on)];
@@ -334,7 +334,7 @@ fn inhibit_may_come_and_go_as_2_2_7() {
 }
 
 #[test]
-fn ha_suspend_may_come_and_go() {
+fn ha_suspend_can_be_toggled() {
     let mut harness = Harness::new(&two(""));
     harness.reload(&two("ha_suspend"));
     assert_eq!(harness.suspended.len(), 2);
@@ -343,22 +343,22 @@ fn ha_suspend_may_come_and_go() {
 }
 
 #[test]
-fn a_name_in_place_of_addresses_keeps_the_quorum() {
+fn replacing_addresses_by_a_name_keeps_the_quorum() {
     let text = |server: &str| vs(&format!("sorry_server 203.0.113.99 80\n{server}"));
     let mut harness = Harness::new(&text(&rs(11, "")));
-    harness.told();
+    harness.take_log();
     harness.reload(&text(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
-    assert!(!harness.told().iter().any(|line| line.contains("quorum")));
+    assert!(!harness.take_log().iter().any(|line| line.contains("quorum")));
     harness.reload(&text(" real_server other.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
-    harness.told();
+    harness.take_log();
     harness.fail_lookup("other.example.com");
     assert_eq!(harness.servers(), ["203.0.113.99:80 1"]);
 }
 
 #[test]
-fn names_that_nobody_uses_are_not_asked_any_more() {
+fn unused_names_are_no_longer_resolved() {
     let name = |name: &str| format!(" real_server {name} 80 {{\n TCP_CHECK {{\n }}\n }}\n");
     let mut harness = Harness::new(&vs(&name("a.example.com")));
     harness.resolve_to("a.example.com", &["203.0.113.11"]);
@@ -372,22 +372,22 @@ fn names_that_nobody_uses_are_not_asked_any_more() {
 }
 
 #[test]
-fn orders_survive_a_reload_which_tells_where_the_file_disagrees() {
+fn overrides_survive_a_reload_and_conflicts_are_reported() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Disable);
-    harness.order(VS, B, OperatorCommand::Weight(5));
-    harness.told();
+    harness.command(VS, A, OperatorCommand::Disable);
+    harness.command(VS, B, OperatorCommand::Weight(5));
+    harness.take_log();
     harness.reload(&vs(&format!("{}{}", rs(11, "weight 3"), rs(12, "weight 5"))));
     assert_eq!(harness.servers(), [format!("{B} 5")]);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 keeps its operator override \
          (disabled); the configured weight is now 3 (was 1)"],
-        "about the other both agree"
+        "the other override equals the configured weight"
     );
     harness.reload(&vs(&rs(12, "weight 5")));
     assert_eq!(
-        harness.told()[0],
+        harness.take_log()[0],
         "service [203.0.113.11]:tcp:80 of VS [198.51.100.1]:tcp:80 was removed from the \
          configuration; its override (disabled) applies again if it returns"
     );
@@ -396,29 +396,29 @@ fn orders_survive_a_reload_which_tells_where_the_file_disagrees() {
 }
 
 #[test]
-fn orders_wait_for_an_address_that_its_name_forgot() {
+fn override_applies_again_when_an_address_returns_to_dns() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
     let mut harness = Harness::new(&vs(name));
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
-    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) });
     harness.resolve_to("web.example.com", &["203.0.113.12"]);
     harness.connections(VS, A, 0, 0);
     assert_eq!(harness.core.poll_timeout(), None);
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
-    harness.order(VS, A, OperatorCommand::Enable);
+    harness.command(VS, A, OperatorCommand::Enable);
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
 
 #[test]
-fn a_drain_goes_on_while_its_server_is_missing_in_an_answer() {
+fn drain_continues_while_its_server_is_missing_from_dns() {
     let text = vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n");
     let both = ["203.0.113.11", "203.0.113.12"];
     let (draining, drained) = ([format!("{A} 0"), format!("{B} 1")], [format!("{B} 1")]);
     let missing = |text: &str| {
         let mut harness = Harness::new(text);
         harness.resolve_to("web.example.com", &both);
-        harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) });
+        harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(60)) });
         harness.connections(VS, A, 3, 0);
         harness.resolve_to("web.example.com", &both[1..]);
         harness
@@ -429,7 +429,7 @@ fn a_drain_goes_on_while_its_server_is_missing_in_an_answer() {
 
     let mut harness = missing(&text);
     harness.resolve_to("web.example.com", &both);
-    assert_eq!(harness.servers(), draining, "back in an answer");
+    assert_eq!(harness.servers(), draining, "after it returned to DNS");
 
     let persistent = text.replace(" real_server", " persistence_timeout 50\n real_server");
     for text in [&text, &persistent] {
@@ -445,24 +445,24 @@ fn a_drain_goes_on_while_its_server_is_missing_in_an_answer() {
     }
 
     let mut harness = missing(&text);
-    harness.order(VS, A, OperatorCommand::Enable);
+    harness.command(VS, A, OperatorCommand::Enable);
     assert_eq!(harness.servers(), draining, "no new clients without a name");
     harness.connections(VS, A, 0, 0);
     assert_eq!(harness.servers(), drained);
 }
 
 #[test]
-fn deadlines_follow_their_server_over_a_reload() {
+fn drain_deadline_survives_a_reload() {
     let mut harness =
         Harness::new(&format!("{}{}", vs_on("198.51.100.2 80", &rs(14, "")), two("")));
-    harness.order(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
+    harness.command(VS, A, OperatorCommand::Drain { deadline: Some(secs(30)) });
     harness.reload(&two(""));
     harness.pass(secs(30));
     assert_eq!(harness.servers(), [format!("{B} 1")]);
 }
 
 #[test]
-fn a_successor_goes_on_without_a_word() {
+fn restart_resumes_without_notifications() {
     let text = format!(
         "{}{}",
         vs(&format!(
@@ -480,17 +480,17 @@ fn a_successor_goes_on_without_a_word() {
     harness.resolve_to("web.example.com", &["203.0.113.21", "203.0.113.22"]);
     harness.up("203.0.113.21", 0);
     harness.down(B, 0);
-    harness.weigh(A, 0, Some(Weight::Add(-3)));
-    harness.order(VS, C, OperatorCommand::Drain { deadline: Some(secs(30)) });
+    harness.report_weight(A, 0, Some(Weight::Add(-3)));
+    harness.command(VS, C, OperatorCommand::Drain { deadline: Some(secs(30)) });
     let saved = harness.core.save();
     let bytes = postcard::to_stdvec(&saved).unwrap();
     let saved: Vec<_> = postcard::from_bytes(&bytes).unwrap();
     let mut successor = harness.successor(&text, &saved);
-    assert_eq!(successor.told_all(), Vec::<String>::new());
+    assert_eq!(successor.take_full_log(), Vec::<String>::new());
     assert_eq!(successor.table(), harness.table());
     assert_eq!(successor.core.save(), saved);
     let resumed: Vec<_> =
-        successor.checks.values().map(|order| (order.server.to_string(), order.resumed)).collect();
+        successor.checks.values().map(|it| (it.server.to_string(), it.resumed)).collect();
     assert_eq!(
         resumed,
         [
@@ -502,16 +502,16 @@ fn a_successor_goes_on_without_a_word() {
         ]
     );
     successor.pass(secs(30));
-    assert!(successor.told()[0].starts_with("Drained service [203.0.113.13]:tcp:80"));
+    assert!(successor.take_log()[0].starts_with("Drained service [203.0.113.13]:tcp:80"));
     successor.up(B, 0);
     assert_eq!(
-        successor.told()[0],
+        successor.take_log()[0],
         "Enabling service [203.0.113.12]:tcp:80 of VS [198.51.100.1]:tcp:80"
     );
 }
 
 #[test]
-fn a_successor_with_another_file_takes_what_fits() {
+fn restart_with_changed_configuration_restores_matching_servers() {
     let mut harness = Harness::new(&two(""));
     harness.down(A, 0);
     harness.down(B, 0);
@@ -520,57 +520,57 @@ fn a_successor_with_another_file_takes_what_fits() {
         Harness::resumed(&vs(&format!("{}{}", rs(11, ""), rs(13, ""))), &saved, harness.now);
     assert_eq!(successor.servers(), [format!("{C} 1")]);
     assert_eq!(
-        successor.told()[0],
+        successor.take_log()[0],
         "Gained quorum 1+0=1 <= 1 for VS [198.51.100.1]:tcp:80",
         "it was down before"
     );
 }
 
 #[test]
-fn orders_survive_a_death_after_which_the_checks_are_others() {
+fn overrides_survive_a_crash_and_changed_checks() {
     let mut harness = Harness::new(&two(""));
-    harness.order(VS, A, OperatorCommand::Disable);
+    harness.command(VS, A, OperatorCommand::Disable);
     let other = vs(&format!("{}{}", rs_with(11, "", "PING_CHECK {\n }"), rs(12, "")));
     let successor = harness.successor(&other, &harness.core.save());
     assert_eq!(successor.servers(), [format!("{B} 1")]);
 }
 
 #[test]
-fn ports_that_do_not_count_make_two_servers_one() {
+fn servers_that_differ_only_in_an_ignored_port_are_merged() {
     let text = "virtual_server fwmark 5 {\n lb_algo rr\n lb_kind DR\n \
                 real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
                 real_server 203.0.113.11 81 {\n TCP_CHECK {\n }\n }\n}\n";
     let mut harness = Harness::new(text);
     assert_eq!(harness.checks.len(), 2, "one server, with the checks of both");
-    harness.told();
+    harness.take_log();
     harness.reload(text);
-    assert!(harness.told_all().is_empty());
+    assert!(harness.take_full_log().is_empty());
 }
 
 #[test]
-fn only_what_changed_is_to_be_saved() {
+fn only_changed_virtual_servers_are_saved() {
     let text = format!("{}{}", two(""), vs_on("198.51.100.2 80", &rs(14, "")));
     let mut harness = Harness::new(&text);
-    let places = |harness: &mut Harness| -> Vec<usize> {
-        harness.core.take_unsaved().map(|(place, _)| place).collect()
+    let unsaved_indexes = |harness: &mut Harness| -> Vec<usize> {
+        harness.core.take_unsaved().map(|(index, _)| index).collect()
     };
-    assert_eq!(places(&mut harness), [0, 1]);
-    assert!(places(&mut harness).is_empty());
+    assert_eq!(unsaved_indexes(&mut harness), [0, 1]);
+    assert!(unsaved_indexes(&mut harness).is_empty());
     harness.down("203.0.113.14:80", 0);
-    assert_eq!(places(&mut harness), [1]);
-    harness.order(VS, A, OperatorCommand::Weight(3));
-    assert_eq!(places(&mut harness), [0]);
+    assert_eq!(unsaved_indexes(&mut harness), [1]);
+    harness.command(VS, A, OperatorCommand::Weight(3));
+    assert_eq!(unsaved_indexes(&mut harness), [0]);
     harness.input(Input::Address { ip: "198.51.100.1".parse().unwrap(), present: true });
-    assert!(places(&mut harness).is_empty());
+    assert!(unsaved_indexes(&mut harness).is_empty());
 }
 
 #[test]
-fn a_virtual_server_is_not_down_when_its_repetition_goes_as_2_2_7() {
+fn removing_a_duplicate_block_does_not_report_the_virtual_server_down_as_2_2_7() {
     let first = vs(&rs(11, ""));
     let mut harness = Harness::new(&format!("{first}{}", vs(&rs(12, ""))));
-    harness.told();
+    harness.take_log();
     harness.reload(&first);
-    let told = harness.told();
-    assert!(told.iter().any(|line| line.starts_with("fifo RS [203.0.113.12]")), "{told:?}");
-    assert!(!told.iter().any(|line| line.starts_with("fifo VS")), "{told:?}");
+    let log = harness.take_log();
+    assert!(log.iter().any(|line| line.starts_with("fifo RS [203.0.113.12]")), "{log:?}");
+    assert!(!log.iter().any(|line| line.starts_with("fifo VS")), "{log:?}");
 }

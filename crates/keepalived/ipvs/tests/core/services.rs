@@ -7,7 +7,7 @@ use crate::harness::{Harness, OperatorCommand, address, rs, secs, vs, vs_on};
 use crate::{A, B, C, VS, two};
 
 #[test]
-fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
+fn group_has_several_services_and_only_nat_changes_ports_as_2_2_7() {
     let group =
         "virtual_server_group G {\n 198.51.100.101 80\n 198.51.100.102-103 81\n fwmark 7\n}\n";
     let server = |kind: &str| {
@@ -40,13 +40,13 @@ fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
 
 /// A server that a killed daemon left in the kernel's table must not be kept as a foreign one.
 #[test]
-fn who_must_not_get_clients_is_excluded() {
+fn servers_that_must_not_get_clients_are_excluded() {
     let excluded = |harness: &Harness| {
         let (_, entry) = harness.kernel.services().next().unwrap();
         [A, B, "203.0.113.99:80"].map(|server| entry.excludes(&address(server)))
     };
     let mut harness = Harness::new(&two("alpha\n sorry_server 203.0.113.99 80"));
-    assert_eq!(excluded(&harness), [false, false, false], "nothing is known of them yet");
+    assert_eq!(excluded(&harness), [false, false, false], "no check has a result yet");
     harness.down(A, 0);
     assert_eq!(excluded(&harness), [true, false, false]);
     harness.up(B, 0);
@@ -56,7 +56,7 @@ fn who_must_not_get_clients_is_excluded() {
 }
 
 #[test]
-fn who_is_missing_in_an_answer_keeps_its_connections() {
+fn server_missing_from_dns_keeps_its_connections() {
     let text = vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n");
     let mut harness = Harness::new(&text);
     let answers = |hosts: &[&str]| -> Vec<_> {
@@ -94,15 +94,16 @@ fn who_is_missing_in_an_answer_keeps_its_connections() {
 }
 
 #[test]
-fn who_is_back_in_an_answer_is_told_as_up() {
+fn server_that_returns_to_dns_is_reported_up() {
     let mut harness =
         Harness::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     let both = ["203.0.113.11", "203.0.113.12"];
     harness.resolve_to("web.example.com", &both);
-    harness.told();
+    harness.take_log();
     harness.resolve_to("web.example.com", &both[1..]);
     harness.resolve_to("web.example.com", &both);
-    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    let fifo: Vec<_> =
+        harness.take_log().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert!(fifo.len() == 2 && fifo[0].ends_with("DOWN") && fifo[1].ends_with("UP"), "{fifo:?}");
 }
 
@@ -126,7 +127,8 @@ fn groups_and_marks_have_their_names_as_2_2_7() {
         let result = standfast_ipvs::core::CheckResult::Up { weight: None, detail: "echo".into() };
         harness.input(Input::Check { id, result });
     }
-    let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();
+    let fifo: Vec<_> =
+        harness.take_log().into_iter().filter(|line| line.starts_with("fifo")).collect();
     assert_eq!(
         fifo,
         [
@@ -169,18 +171,18 @@ fn a_sorry_server_may_be_a_real_server_too_as_2_2_7() {
 }
 
 #[test]
-fn a_name_stands_for_a_server_with_each_address() {
+fn each_address_of_a_name_becomes_a_server() {
     let name = " real_server web.example.com 80 {\n weight 3\n TCP_CHECK {\n }\n }\n";
     let mut harness = Harness::new(&vs(&format!("quorum 3\n{name}{}", rs(11, ""))));
     assert_eq!(harness.servers(), [format!("{A} 1")]);
-    assert!(harness.told().is_empty(), "the quorum is not judged before the name is known");
+    assert!(harness.take_log().is_empty(), "the quorum is not evaluated before the name is known");
     harness.resolve_to("web.example.com", &["203.0.113.22", "203.0.113.21", "2001:db8::1"]);
     assert_eq!(
         harness.servers(),
         [format!("{A} 1"), "203.0.113.21:80 3".into(), "203.0.113.22:80 3".into()]
     );
     assert_eq!(
-        harness.told()[..2],
+        harness.take_log()[..2],
         [
             "web.example.com of VS [198.51.100.1]:tcp:80 changed: +203.0.113.21:80 \
              +203.0.113.22:80",
@@ -194,7 +196,7 @@ fn a_name_stands_for_a_server_with_each_address() {
         [format!("{A} 1"), "203.0.113.21:80 3".into(), "203.0.113.23:80 3".into()]
     );
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         [
             "web.example.com of VS [198.51.100.1]:tcp:80 changed: +203.0.113.23:80 \
              -203.0.113.22:80",
@@ -204,31 +206,31 @@ fn a_name_stands_for_a_server_with_each_address() {
              DOWN: => web.example.com no longer resolves to this address <=",
         ]
     );
-    assert_eq!(harness.checks_of("203.0.113.21"), checked, "what stays is not touched");
+    assert_eq!(harness.checks_of("203.0.113.21"), checked, "an unchanged server keeps its check");
     assert!(harness.checks_of("203.0.113.22").is_empty());
 }
 
 #[test]
-fn a_failed_look_up_keeps_the_last_good_answer() {
+fn failed_lookup_keeps_the_last_good_answer() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
     let mut harness = Harness::new(&vs(&format!("sorry_server 203.0.113.99 80\n{name}")));
     harness.fail_lookup("web.example.com");
-    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "now nothing is known for certain");
+    assert_eq!(harness.servers(), ["203.0.113.99:80 1"], "the failed lookup decides the quorum");
     harness.resolve_to("web.example.com", &["203.0.113.21"]);
     assert_eq!(harness.servers(), ["203.0.113.21:80 1"]);
-    harness.told();
+    harness.take_log();
     harness.fail_lookup("web.example.com");
     harness.fail_lookup("web.example.com");
     harness.resolve_to("web.example.com", &[]);
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["No address for web.example.com of VS [198.51.100.1]:tcp:80: no such name; keeping \
              the last known address"],
-        "told once"
+        "reported only once"
     );
     assert_eq!(harness.servers(), ["203.0.113.21:80 1"]);
     harness.resolve_to("web.example.com", &["203.0.113.21"]);
-    assert_eq!(harness.told(), ["web.example.com of VS [198.51.100.1]:tcp:80 resolves again"]);
+    assert_eq!(harness.take_log(), ["web.example.com of VS [198.51.100.1]:tcp:80 resolves again"]);
 }
 
 #[test]
@@ -254,13 +256,13 @@ fn srv_records_give_ports_and_weights_where_the_file_gives_none() {
     let answers = [answer("203.0.113.21", 8080, 7), answer("203.0.113.22", 8081, 0)];
     harness.resolve("_http._tcp.example.com", &answers);
     assert_eq!(harness.servers(), ["203.0.113.21:8080 7", "203.0.113.22:8081 1"]);
-    harness.told();
+    harness.take_log();
     harness.resolve(
         "_http._tcp.example.com",
         &[answer("203.0.113.21", 8080, 9), answer("203.0.113.22", 8081, 0)],
     );
     assert_eq!(
-        harness.told(),
+        harness.take_log(),
         ["Changing weight from 7 to 9 for active service [203.0.113.21]:tcp:8080 of VS \
           [198.51.100.1]:tcp:80"]
     );
@@ -285,18 +287,18 @@ fn a_group_with_a_member_without_a_port_is_persistent() {
 }
 
 #[test]
-fn schedulers_that_choose_by_place_get_their_servers_in_the_order_of_the_file() {
+fn order_sensitive_schedulers_get_servers_in_configuration_order() {
     let servers = [12, 13, 11].map(|host| rs(host, "")).concat();
     for scheduler in ["sh", "fo", "ovf"] {
         let harness = Harness::new(&vs(&format!("lb_algo {scheduler}\n{servers}")));
         let (_, service) = harness.core.desired().services().next().unwrap();
-        let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
-        assert_eq!(order, [B, C, A], "{scheduler}");
+        let sequence: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
+        assert_eq!(sequence, [B, C, A], "{scheduler}");
     }
 }
 
 #[test]
-fn a_mask_is_not_for_the_ipv6_members_of_a_group() {
+fn ipv4_mask_does_not_apply_to_ipv6_members_of_a_group() {
     use netlink::ipvs::Granularity;
     let harness = Harness::new(
         "virtual_server_group G {\n 198.51.100.101 80\n 2001:db8::1 80\n}\n\
@@ -310,7 +312,7 @@ fn a_mask_is_not_for_the_ipv6_members_of_a_group() {
 }
 
 #[test]
-fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
+fn per_port_server_of_a_group_leaves_only_the_failed_port() {
     let text = "virtual_server_group G {\n 198.51.100.101 80\n 198.51.100.101 443\n}\n\
         virtual_server group G {\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
         real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
@@ -328,7 +330,7 @@ fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
 }
 
 #[test]
-fn a_server_that_a_mark_has_for_each_port_needs_all_its_checks_as_2_2_7() {
+fn per_port_server_of_a_mark_needs_all_its_checks_as_2_2_7() {
     let mut harness = Harness::new(
         "virtual_server fwmark 3 {\n lb_algo rr\n lb_kind DR\n \
          real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
@@ -340,21 +342,21 @@ fn a_server_that_a_mark_has_for_each_port_needs_all_its_checks_as_2_2_7() {
 }
 
 #[test]
-fn a_server_that_is_there_for_each_port_has_the_weight_of_its_first_block() {
+fn per_port_server_has_the_weight_of_its_first_block() {
     let server =
         |port| format!("real_server 203.0.113.11 {port} {{\n weight 10\n TCP_CHECK {{\n }}\n }}\n");
     let (first, second) = (server(80), server(443));
     let mut harness =
         Harness::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
     for weight in [probe::Weight::Set(4), probe::Weight::Add(-6)] {
-        harness.weigh("203.0.113.11", 0, Some(weight));
-        harness.weigh("203.0.113.11", 1, Some(weight));
+        harness.report_weight("203.0.113.11", 0, Some(weight));
+        harness.report_weight("203.0.113.11", 1, Some(weight));
         assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 4 DR"]);
     }
 }
 
 #[test]
-fn the_ports_that_are_written_tell_whether_a_block_is_a_repetition_as_2_2_7() {
+fn configured_ports_decide_whether_a_block_is_a_duplicate_as_2_2_7() {
     for (service, ports, checks) in [
         ("198.51.100.1 80", &["443", "80"][..], 2),
         ("198.51.100.1 80", &["80", ""], 2),
@@ -381,7 +383,7 @@ fn the_ports_that_are_written_tell_whether_a_block_is_a_repetition_as_2_2_7() {
 }
 
 #[test]
-fn a_server_that_is_there_for_each_port_counts_for_the_quorum_with_each_block_as_2_2_7() {
+fn each_block_of_a_per_port_server_counts_for_the_quorum_as_2_2_7() {
     let text = |quorum, weight| {
         let block = |n, port, weight| {
             format!(
@@ -402,11 +404,11 @@ fn a_server_that_is_there_for_each_port_counts_for_the_quorum_with_each_block_as
     assert_eq!(harness.table()[1..], sorry);
     harness.reload(&text(6, 2));
     assert_eq!(harness.table()[1..], two);
-    harness.weigh("203.0.113.12", 1, Some(probe::Weight::Set(1)));
+    harness.report_weight("203.0.113.12", 1, Some(probe::Weight::Set(1)));
     assert_eq!(harness.table()[1..], sorry);
     harness.up("203.0.113.12", 1);
     let mark = VsKey::FwMark { ipv6: false, mark: 3 };
-    harness.order_at(&mark, address("203.0.113.12:0"), OperatorCommand::Disable);
+    harness.command_at(&mark, address("203.0.113.12:0"), OperatorCommand::Disable);
     assert_eq!(harness.table()[1..], sorry);
 }
 
@@ -420,43 +422,43 @@ fn the_check_of_a_further_port_changes_the_weight_as_2_2_7() {
     for (check, found, weight) in
         [(1, Some(14), 14), (0, Some(4), 4), (1, Some(0), 0), (1, None, 4)]
     {
-        harness.weigh("203.0.113.11", check, found.map(probe::Weight::Set));
+        harness.report_weight("203.0.113.11", check, found.map(probe::Weight::Set));
         assert_eq!(harness.table()[1..], [format!("-> 203.0.113.11:0 {weight} DR")]);
     }
 }
 
 #[test]
-fn an_order_takes_a_server_that_a_group_has_for_each_port_out_of_that_port() {
+fn override_removes_a_per_port_server_only_from_that_port() {
     let text = "virtual_server_group G {\n 198.51.100.101 80\n 198.51.100.101 443\n}\n\
         virtual_server group G {\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
         real_server 203.0.113.11 80 {\n }\n real_server 203.0.113.11 443 {\n }\n}\n";
-    let order = |harness: &mut Harness, order| {
+    let send = |harness: &mut Harness, command| {
         let group = harness.core.plans().next().unwrap().key.clone();
-        harness.order_at(&group, address("203.0.113.11:443"), order);
+        harness.command_at(&group, address("203.0.113.11:443"), command);
     };
     let mut harness = Harness::new(text);
     let all = harness.table();
-    order(&mut harness, OperatorCommand::Drain { deadline: None });
+    send(&mut harness, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.table()[..3], all[..3]);
     assert_eq!(harness.table()[3..], ["-> 203.0.113.11:443 0 DR"]);
     // The other port keeps getting clients, so the drain does not wait for its connections.
     let counted = harness.core.draining().remove(0).destinations;
     assert_eq!(counted.iter().map(|(_, server)| server.port()).collect::<Vec<_>>(), [443]);
-    order(&mut harness, OperatorCommand::Disable);
+    send(&mut harness, OperatorCommand::Disable);
     assert_eq!(harness.table(), all[..3]);
-    order(&mut harness, OperatorCommand::Enable);
+    send(&mut harness, OperatorCommand::Enable);
     assert_eq!(harness.table(), all);
     // A mark does not distinguish the ports.
     let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
-    order(&mut harness, OperatorCommand::Drain { deadline: None });
+    send(&mut harness, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.table(), ["FWM 1000 rr", "-> 203.0.113.11:0 0 DR"]);
     assert_eq!(harness.core.draining()[0].destinations.len(), 1);
-    order(&mut harness, OperatorCommand::Disable);
+    send(&mut harness, OperatorCommand::Disable);
     assert_eq!(harness.table(), ["FWM 1000 rr"]);
 }
 
 #[test]
-fn the_weight_of_a_server_that_a_group_has_for_each_port_can_be_lowered_for_one() {
+fn weight_of_a_per_port_server_can_be_lowered_for_one_port() {
     let block =
         |port| format!("real_server 203.0.113.11 {port} {{\n weight 10\n TCP_CHECK {{\n }}\n }}\n");
     let text = format!(
@@ -465,37 +467,37 @@ fn the_weight_of_a_server_that_a_group_has_for_each_port_can_be_lowered_for_one(
         block(80),
         block(443)
     );
-    let order = |harness: &mut Harness, port, order| {
+    let send = |harness: &mut Harness, port, command| {
         let group = harness.core.plans().next().unwrap().key.clone();
         let server = address(&format!("203.0.113.11:{port}"));
-        harness.order_at(&group, server, order);
+        harness.command_at(&group, server, command);
     };
     let mut harness = Harness::new(&text);
     let all = harness.table();
     for weight in [3, 0] {
-        harness.weigh("203.0.113.11", 0, Some(probe::Weight::Set(weight)));
+        harness.report_weight("203.0.113.11", 0, Some(probe::Weight::Set(weight)));
         assert_eq!(harness.table()[1], format!("-> 203.0.113.11:80 {weight} DR"));
         assert_eq!(harness.table()[2..], all[2..]);
     }
-    harness.weigh("203.0.113.11", 0, None);
-    order(&mut harness, 443, OperatorCommand::Weight(2));
+    harness.report_weight("203.0.113.11", 0, None);
+    send(&mut harness, 443, OperatorCommand::Weight(2));
     assert_eq!(harness.table()[..3], all[..3]);
     assert_eq!(harness.table()[3..], ["-> 203.0.113.11:443 2 DR"]);
     // With weight 0 it would keep its persistent clients.
-    order(&mut harness, 80, OperatorCommand::Disable);
-    order(&mut harness, 443, OperatorCommand::Drain { deadline: None });
+    send(&mut harness, 80, OperatorCommand::Disable);
+    send(&mut harness, 443, OperatorCommand::Drain { deadline: None });
     assert_eq!(harness.table(), [&*all[0], &*all[2], "-> 203.0.113.11:443 0 DR"]);
-    order(&mut harness, 80, OperatorCommand::Enable);
-    order(&mut harness, 443, OperatorCommand::Enable);
+    send(&mut harness, 80, OperatorCommand::Enable);
+    send(&mut harness, 443, OperatorCommand::Enable);
     assert_eq!(harness.table(), all);
 
     let mut harness = Harness::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
-    order(&mut harness, 443, OperatorCommand::Weight(2));
+    send(&mut harness, 443, OperatorCommand::Weight(2));
     assert_eq!(harness.table(), ["FWM 1000 wrr", "-> 203.0.113.11:0 2 DR"]);
 }
 
 /// A group with DR that has one server for each of its two ports, with these weights.
-fn twins(settings: &str, weights: [u32; 2]) -> String {
+fn per_port_group(settings: &str, weights: [u32; 2]) -> String {
     let block = |(port, weight)| {
         format!("real_server 203.0.113.11 {port} {{\n weight {weight}\n TCP_CHECK {{\n }}\n }}\n")
     };
@@ -512,20 +514,21 @@ fn destinations(harness: &Harness) -> Vec<String> {
 
 #[test]
 fn each_port_of_a_group_has_the_weight_of_its_own_block() {
-    let mut harness = Harness::new(&twins("", [0, 5]));
+    let mut harness = Harness::new(&per_port_group("", [0, 5]));
     assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 0 DR", "-> 203.0.113.11:443 5 DR"]);
-    harness.reload(&twins("", [5, 0]));
+    harness.reload(&per_port_group("", [5, 0]));
     assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 0 DR"]);
     let group = harness.core.plans().next().unwrap().key.clone();
-    harness.order_at(&group, address("203.0.113.11:443"), OperatorCommand::Weight(50));
+    harness.command_at(&group, address("203.0.113.11:443"), OperatorCommand::Weight(50));
     assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 50 DR"]);
 }
 
 #[test]
 fn a_disabled_port_does_not_get_its_persistent_clients_back_when_another_port_fails() {
-    let mut harness = Harness::new(&twins("persistence_timeout 60\n inhibit_on_failure\n", [1, 1]));
+    let mut harness =
+        Harness::new(&per_port_group("persistence_timeout 60\n inhibit_on_failure\n", [1, 1]));
     let group = harness.core.plans().next().unwrap().key.clone();
-    harness.order_at(&group, address("203.0.113.11:443"), OperatorCommand::Disable);
+    harness.command_at(&group, address("203.0.113.11:443"), OperatorCommand::Disable);
     harness.down("203.0.113.11:80", 0);
     assert_eq!(destinations(&harness), ["-> 203.0.113.11:80 0 DR"]);
 }
@@ -548,7 +551,7 @@ fn a_reload_adds_and_removes_the_block_of_a_port() {
     harness.reload(&text(&[80, 443]));
     assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 2 DR"]);
     // The check keeps its result when its block becomes the first one.
-    harness.weigh("203.0.113.11", 1, Some(probe::Weight::Set(7)));
+    harness.report_weight("203.0.113.11", 1, Some(probe::Weight::Set(7)));
     harness.reload(&text(&[443]));
     assert_eq!(harness.table()[1..], ["-> 203.0.113.11:0 7 DR"]);
     harness.reload(&text(&[80]));

@@ -3,5 +3,5 @@
 mod support;
 
 mod dns;
+mod environment;
 mod role;
-mod surroundings;

@@ -3,13 +3,13 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use control::api::{Reply, Request as Ask, ServerRequest};
+use control::api::{Reply, Request as ApiRequest, ServerRequest};
 use control::balancing::Health;
 use control::supervisor::{Dump, FromRole, ToRole};
 use netlink::ipvs::{Destination, Forwarding, IpvsKernel as _, Request, Service, ServiceKey};
 
 use crate::support;
-use crate::support::{Scene, ServerCommand, eventually};
+use crate::support::{ServerCommand, Setup, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
 
@@ -50,17 +50,17 @@ fn plain() -> String {
 }
 
 #[test]
-fn the_table_is_there_at_the_start_and_gone_at_the_end() {
-    let stage = Scene::new(&plain()).start();
+fn table_is_filled_at_start_and_emptied_at_stop() {
+    let balancer = Setup::new(&plain()).start();
     let (a, b) = two();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    let status = stage.status();
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    let status = balancer.status();
     assert!(status.ipvs.available, "{status:?}");
     let web = &status.virtual_servers[0];
     assert_eq!((web.name.as_str(), web.state), ("[198.51.100.1]:tcp:80", Health::Up));
     assert_eq!((web.weight, web.services[0].set), (4, true));
     assert!(web.real_servers.iter().all(|real| real.set));
-    assert!(stage.stop().lock().contents().is_empty());
+    assert!(balancer.stop().lock().contents().is_empty());
 }
 
 #[test]
@@ -69,151 +69,156 @@ fn a_server_follows_a_bfd_session() {
     let check = "BFD_CHECK {\n name path\n }";
     let servers = virtual_server("", &[&real_server(a, check), &real_server(b, "")]);
     let text = format!("bfd_instance path {{\n neighbor_ip 203.0.113.2\n}}\n{servers}");
-    let stage = Scene::new(&text).start();
+    let balancer = Setup::new(&text).start();
     for (up, table) in
         [(true, &[(a, 1), (b, 1)][..]), (false, &[(b, 1)]), (true, &[(a, 1), (b, 1)])]
     {
-        stage.order(&ToRole::Session { name: "path".into(), up }, None);
-        stage.await_table(VIP, table);
+        balancer.send(&ToRole::Session { name: "path".into(), up }, None);
+        balancer.await_table(VIP, table);
     }
 }
 
 #[test]
-fn a_server_leaves_with_its_check_and_comes_back() {
+fn server_is_removed_while_its_check_fails() {
     let (socket, good) = listener();
     let (kept, other) = listener();
     let text = virtual_server("", &[&real_server(good, TCP_CHECK), &real_server(other, TCP_CHECK)]);
-    let stage = Scene::new(&text).start();
-    stage.await_table(VIP, &[(good, 1), (other, 1)]);
+    let balancer = Setup::new(&text).start();
+    balancer.await_table(VIP, &[(good, 1), (other, 1)]);
     drop(socket);
-    stage.await_table(VIP, &[(other, 1)]);
-    let status = stage.status();
-    let sick = &status.virtual_servers[0].real_servers[0];
-    assert_eq!(sick.state, Health::Down);
-    assert!(sick.cause.contains(&format!("by {good}")), "{}", sick.cause);
-    assert_eq!(sick.checks[0].target, good.to_string());
-    let Reply::Records(records) = stage.ask(&Ask::History { subject: Some(good.to_string()) })
+    balancer.await_table(VIP, &[(other, 1)]);
+    let status = balancer.status();
+    let failed = &status.virtual_servers[0].real_servers[0];
+    assert_eq!(failed.state, Health::Down);
+    assert!(failed.cause.contains(&format!("by {good}")), "{}", failed.cause);
+    assert_eq!(failed.checks[0].target, good.to_string());
+    let Reply::Records(records) =
+        balancer.request(&ApiRequest::History { subject: Some(good.to_string()) })
     else {
         panic!("no records")
     };
     assert!(records.iter().any(|record| record.kind == "server-down"), "{records:?}");
     let back = TcpListener::bind(good).unwrap();
-    stage.await_table(VIP, &[(good, 1), (other, 1)]);
+    balancer.await_table(VIP, &[(good, 1), (other, 1)]);
     drop((back, kept));
 }
 
 #[test]
-fn without_ipvs_checks_go_on_and_it_is_found_when_asked_for() {
+fn checks_run_without_ipvs_and_retry_opens_it() {
     let (_socket, good) = listener();
-    let scene = Scene::new(&virtual_server("", &[&real_server(good, TCP_CHECK)]));
-    scene.ipvs.store(false, Ordering::SeqCst);
-    let stage = scene.start();
-    let status = stage.status();
+    let setup = Setup::new(&virtual_server("", &[&real_server(good, TCP_CHECK)]));
+    setup.ipvs.store(false, Ordering::SeqCst);
+    let balancer = setup.start();
+    let status = balancer.status();
     assert!(!status.ipvs.available);
     assert_eq!(status.ipvs.problem.as_deref(), Some("the kernel has no IPVS"));
     assert_eq!(status.ipvs.remedy.as_deref(), Some("modprobe ip_vs"));
     assert!(status.ipvs.retry_in.is_some());
     eventually("the check has run", || {
-        let status = stage.status();
+        let status = balancer.status();
         (status.virtual_servers[0].real_servers[0].state == Health::Up).then_some(())
     });
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Error(_)));
-    stage.ipvs.store(true, Ordering::SeqCst);
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-    stage.await_table(VIP, &[(good, 1)]);
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Error(_)));
+    balancer.ipvs.store(true, Ordering::SeqCst);
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+    balancer.await_table(VIP, &[(good, 1)]);
 }
 
 #[test]
 fn without_ipvs_a_drain_ends_at_once() {
     let (a, b) = two();
-    let scene = Scene::new(&plain());
-    scene.ipvs.store(false, Ordering::SeqCst);
-    let stage = scene.start();
-    let order = ServerCommand::Drain { deadline_ms: None };
-    assert!(matches!(stage.server(order, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
+    let setup = Setup::new(&plain());
+    setup.ipvs.store(false, Ordering::SeqCst);
+    let balancer = setup.start();
+    let command = ServerCommand::Drain { deadline_ms: None };
+    assert!(matches!(balancer.server(command, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
     eventually("the drain has ended", || {
-        let order = stage.status().virtual_servers[0].real_servers[0].order;
-        matches!(order, Some(control::balancing::Override::Drain { finished: true, .. }))
+        let shown = balancer.status().virtual_servers[0].real_servers[0].order;
+        matches!(shown, Some(control::balancing::Override::Drain { finished: true, .. }))
             .then_some(())
     });
-    stage.ipvs.store(true, Ordering::SeqCst);
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-    stage.await_table(VIP, &[(b, 1)]);
-    assert!(matches!(stage.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    balancer.ipvs.store(true, Ordering::SeqCst);
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+    balancer.await_table(VIP, &[(b, 1)]);
+    assert!(matches!(balancer.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
 }
 
 #[test]
-fn a_reload_with_one_changed_server_asks_the_kernel_for_one_change() {
+fn reload_with_one_changed_server_sends_one_kernel_request() {
     let (a, b) = two();
-    let stage = Scene::new(&plain()).start();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    let before = stage.kernel.lock().counts().requests;
+    let balancer = Setup::new(&plain()).start();
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    let before = balancer.kernel.lock().counts().requests;
     let text = virtual_server("", &[&real_server(a, "weight 4"), &real_server(b, "")]);
-    stage.reload(&text, 2);
-    stage.await_table(VIP, &[(a, 4), (b, 1)]);
-    assert_eq!(stage.kernel.lock().counts().requests - before, 1);
-    stage.reload(&text, 3);
-    assert_eq!(stage.kernel.lock().counts().requests - before, 1);
-    assert_eq!(stage.status().node.config_generation, 3);
+    balancer.reload(&text, 2);
+    balancer.await_table(VIP, &[(a, 4), (b, 1)]);
+    assert_eq!(balancer.kernel.lock().counts().requests - before, 1);
+    balancer.reload(&text, 3);
+    assert_eq!(balancer.kernel.lock().counts().requests - before, 1);
+    assert_eq!(balancer.status().node.config_generation, 3);
 }
 
 #[test]
-fn a_reload_that_removes_everything_removes_everything() {
-    let stage = Scene::new(&plain()).start();
-    stage.reload("global_defs {\n}\n", 2);
-    eventually("no service", || stage.table(VIP).is_none().then_some(()));
-    assert!(stage.status().virtual_servers.is_empty());
+fn reload_without_virtual_servers_empties_the_table() {
+    let balancer = Setup::new(&plain()).start();
+    balancer.reload("global_defs {\n}\n", 2);
+    eventually("no service", || balancer.table(VIP).is_none().then_some(()));
+    assert!(balancer.status().virtual_servers.is_empty());
 }
 
 #[test]
-fn what_is_no_configuration_is_refused_and_the_running_one_stays() {
-    let stage = Scene::new(&plain()).start();
+fn invalid_configuration_is_rejected_and_the_running_one_stays() {
+    let balancer = Setup::new(&plain()).start();
     let (a, b) = two();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
     let damaged = b"no model";
     let file = sys::memfd::sealed("damaged", damaged).unwrap();
-    stage.order(&ToRole::Reload { generation: 2 }, Some(&file));
+    balancer.send(&ToRole::Reload { generation: 2 }, Some(&file));
     let reason = keepalived_conf::passing::decode(damaged).unwrap_err().to_string();
-    stage.await_word(&FromRole::ReloadFailed { generation: 2, reason });
+    balancer.await_message(&FromRole::ReloadFailed { generation: 2, reason });
     // An unsealed file, which could still change, is not read.
     let open = sys::memfd::create("open").unwrap();
-    stage.order(&ToRole::Reload { generation: 3 }, Some(&open));
+    balancer.send(&ToRole::Reload { generation: 3 }, Some(&open));
     let reason = sys::memfd::Mapped::of(&open).unwrap_err().to_string();
-    stage.await_word(&FromRole::ReloadFailed { generation: 3, reason });
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    assert_eq!(stage.status().node.config_generation, 1);
-    stage.reload(&virtual_server("", &[&real_server(a, "")]), 4);
-    stage.await_table(VIP, &[(a, 1)]);
-    stage.stop();
+    balancer.await_message(&FromRole::ReloadFailed { generation: 3, reason });
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    assert_eq!(balancer.status().node.config_generation, 1);
+    balancer.reload(&virtual_server("", &[&real_server(a, "")]), 4);
+    balancer.await_table(VIP, &[(a, 1)]);
+    balancer.stop();
 }
 
 #[test]
 fn services_of_others_are_left_alone() {
-    let scene = Scene::new(&plain());
+    let setup = Setup::new(&plain());
     let foreign: ServiceKey = "TCP 198.51.100.99:80".parse().unwrap();
     let service = Request::NewService(foreign, Service::new("wlc"));
-    assert_eq!(scene.kernel.lock().apply(&[service]), [Ok(())]);
-    let stage = scene.start();
-    stage.reload(&virtual_server("", &[&real_server(two().0, "")]), 2);
-    let kernel = stage.stop();
+    assert_eq!(setup.kernel.lock().apply(&[service]), [Ok(())]);
+    let balancer = setup.start();
+    balancer.reload(&virtual_server("", &[&real_server(two().0, "")]), 2);
+    let kernel = balancer.stop();
     let kernel = kernel.lock();
     assert_eq!(kernel.contents().len(), 1);
     assert!(kernel.contents().get(&foreign).is_some());
 }
 
 #[test]
-fn what_somebody_else_changes_is_put_right_and_told() {
+fn external_changes_are_reverted_and_reported() {
     let (a, b) = two();
-    let stage = Scene::new(&plain()).start();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    let balancer = Setup::new(&plain()).start();
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
     let key: ServiceKey = VIP.parse().unwrap();
-    stage.somebody(Request::DelDestination(key, a));
-    stage.somebody(Request::SetDestination(key, b, Destination::new(Forwarding::Nat, 9)));
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-    assert_eq!(stage.table(VIP), Some(vec![(a.to_string(), 3), (b.to_string(), 1)]));
-    assert_eq!(stage.status().ipvs.repaired, 2);
-    let Reply::Records(records) = stage.ask(&Ask::History { subject: None }) else {
+    balancer.change_externally(Request::DelDestination(key, a));
+    balancer.change_externally(Request::SetDestination(
+        key,
+        b,
+        Destination::new(Forwarding::Nat, 9),
+    ));
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+    assert_eq!(balancer.table(VIP), Some(vec![(a.to_string(), 3), (b.to_string(), 1)]));
+    assert_eq!(balancer.status().ipvs.repaired, 2);
+    let Reply::Records(records) = balancer.request(&ApiRequest::History { subject: None }) else {
         panic!("no records")
     };
     let repairs: Vec<_> = records.iter().filter(|record| record.kind == "repaired").collect();
@@ -222,44 +227,44 @@ fn what_somebody_else_changes_is_put_right_and_told() {
 }
 
 #[test]
-fn what_the_kernel_refuses_is_shown_and_pursued() {
-    let scene = Scene::new(&plain());
-    scene.kernel.lock().without_scheduler("rr");
-    let stage = scene.start();
-    assert_eq!(stage.table(VIP), None);
-    let refused = stage.status().ipvs.refused;
+fn refused_requests_are_shown_and_retried() {
+    let setup = Setup::new(&plain());
+    setup.kernel.lock().without_scheduler("rr");
+    let balancer = setup.start();
+    assert_eq!(balancer.table(VIP), None);
+    let refused = balancer.status().ipvs.refused;
     assert_eq!(refused.len(), 1, "{refused:?}");
     assert!(refused[0].contains("TCP 198.51.100.1:80 (rr) cannot be added"), "{refused:?}");
     // The module is loaded, without any notification.
-    *stage.kernel.lock() = netlink::ipvs::FakeIpvs::new();
+    *balancer.kernel.lock() = netlink::ipvs::FakeIpvs::new();
     let (a, b) = two();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    assert!(stage.status().ipvs.refused.is_empty());
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    assert!(balancer.status().ipvs.refused.is_empty());
 }
 
 #[test]
-fn a_synchronisation_daemon_starts_when_its_interface_comes() {
+fn sync_daemon_starts_when_its_interface_appears() {
     let text = format!("global_defs {{\n lvs_sync_daemon eth1\n}}\n{}", plain());
-    let scene = Scene::new(&text);
-    scene.kernel.lock().with_interfaces([]);
-    let stage = scene.start();
-    assert_eq!(stage.status().ipvs.refused.len(), 2);
-    stage.kernel.lock().with_interfaces(["eth1"]);
+    let setup = Setup::new(&text);
+    setup.kernel.lock().with_interfaces([]);
+    let balancer = setup.start();
+    assert_eq!(balancer.status().ipvs.refused.len(), 2);
+    balancer.kernel.lock().with_interfaces(["eth1"]);
     eventually("both daemons", || {
-        (stage.kernel.lock().daemons().unwrap().len() == 2).then_some(())
+        (balancer.kernel.lock().daemons().unwrap().len() == 2).then_some(())
     });
 }
 
 #[test]
 fn a_removal_that_fails_once_leaves_nothing_behind() {
-    let stage = Scene::new(&plain()).start();
+    let balancer = Setup::new(&plain()).start();
     let (a, b) = two();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
     for _ in 0..2 {
         let errno = nix::errno::Errno::ENOBUFS;
-        stage.kernel.lock().refuse_next(netlink::KernelError::Refused { errno, message: None });
+        balancer.kernel.lock().refuse_next(netlink::KernelError::Refused { errno, message: None });
     }
-    assert!(stage.stop().lock().contents().is_empty());
+    assert!(balancer.stop().lock().contents().is_empty());
 }
 
 #[test]
@@ -271,47 +276,51 @@ fn a_check_that_cannot_run_fails_beside_a_server_that_passes() {
         real_server(without_ca, "SSL_GET {\n ca /nowhere/ca.pem\n url {\n path /\n }\n }"),
         real_server(without_script, "MISC_CHECK {\n misc_path /nowhere/check\n }"),
     ];
-    let stage = Scene::new(&virtual_server("", &servers.each_ref().map(String::as_str))).start();
-    stage.await_table(VIP, &[(good, 1)]);
+    let balancer = Setup::new(&virtual_server("", &servers.each_ref().map(String::as_str))).start();
+    balancer.await_table(VIP, &[(good, 1)]);
 }
 
 #[test]
-fn a_check_that_cannot_run_keeps_the_last_server_in() {
+fn check_that_cannot_run_keeps_the_last_server() {
     let (_socket, good) = listener();
     let check = "alpha\n SSL_GET {\n ca /nowhere/ca.pem\n url {\n path /\n }\n }";
-    let stage = Scene::new(&virtual_server("", &[&real_server(good, check)])).start();
-    stage.await_table(VIP, &[(good, 1)]);
+    let balancer = Setup::new(&virtual_server("", &[&real_server(good, check)])).start();
+    balancer.await_table(VIP, &[(good, 1)]);
 }
 
 #[test]
-fn who_drains_is_told_what_the_scheduler_does_meanwhile() {
-    for (scheduler, told) in [("sh", "go to the other servers"), ("dh", "refused"), ("rr", "")] {
+fn drain_reply_explains_the_effect_of_the_scheduler() {
+    for (scheduler, expected) in [("sh", "go to the other servers"), ("dh", "refused"), ("rr", "")]
+    {
         let text = plain().replace("lb_algo rr", &format!("lb_algo {scheduler}"));
-        let stage = Scene::new(&text).start();
-        let order = ServerCommand::Drain { deadline_ms: None };
-        let Reply::Done(text) = stage.server(order, "198.51.100.1:80", "203.0.113.2") else {
+        let balancer = Setup::new(&text).start();
+        let command = ServerCommand::Drain { deadline_ms: None };
+        let Reply::Done(text) = balancer.server(command, "198.51.100.1:80", "203.0.113.2") else {
             panic!("it was refused")
         };
-        assert!(text.contains(told), "{text}");
-        assert_eq!(text.contains(';'), !told.is_empty(), "{text}");
+        assert!(text.contains(expected), "{text}");
+        assert_eq!(text.contains(';'), !expected.is_empty(), "{text}");
     }
 }
 
 #[test]
-fn whose_order_costs_the_quorum_is_told_so() {
+fn reply_warns_when_an_override_loses_the_quorum() {
     let more = "lb_algo rr\n quorum 3\n sorry_server 203.0.113.9 80";
-    let stage = Scene::new(&plain().replace("lb_algo rr", more)).start();
-    let disable = |server| match stage.server(ServerCommand::Disable, "all", server) {
+    let balancer = Setup::new(&plain().replace("lb_algo rr", more)).start();
+    let disable = |server| match balancer.server(ServerCommand::Disable, "all", server) {
         Reply::Done(text) => text,
         other => panic!("{other:?}"),
     };
     assert!(!disable("203.0.113.3").contains("quorum"));
-    let told = disable("203.0.113.2");
-    assert!(told.contains("loss of quorum: [198.51.100.1]:tcp:80 (its sorry server"), "{told}");
+    let reported = disable("203.0.113.2");
+    assert!(
+        reported.contains("loss of quorum: [198.51.100.1]:tcp:80 (its sorry server"),
+        "{reported}"
+    );
 }
 
 #[test]
-fn a_scheduler_that_is_missing_is_told_once_however_many_want_it() {
+fn missing_scheduler_is_not_reported_again_on_retries() {
     let text = |scheduler: &str| -> String {
         let server = |n: usize| {
             let scheduler = if n < 40 { scheduler } else { "rr" };
@@ -323,36 +332,37 @@ fn a_scheduler_that_is_missing_is_told_once_however_many_want_it() {
         };
         (0..42).map(server).collect()
     };
-    let scene = Scene::new(&text("mh"));
-    scene.kernel.lock().without_scheduler("mh");
-    let stage = scene.start();
-    let told = || {
-        let Reply::Records(records) = stage.ask(&Ask::History { subject: None }) else {
+    let setup = Setup::new(&text("mh"));
+    setup.kernel.lock().without_scheduler("mh");
+    let balancer = setup.start();
+    let refusals = || {
+        let Reply::Records(records) = balancer.request(&ApiRequest::History { subject: None })
+        else {
             panic!("no records")
         };
         records.into_iter().filter(|record| record.kind == "kernel-refused").count()
     };
     let server = at("203.0.113.2:80");
-    stage.await_table("TCP 198.51.100.42:80", &[(server, 1)]);
+    balancer.await_table("TCP 198.51.100.42:80", &[(server, 1)]);
     for _ in 0..4 {
-        let refused = stage.status().ipvs.refused;
-        assert_eq!((refused.len(), told()), (17, 17), "{refused:?}");
+        let refused = balancer.status().ipvs.refused;
+        assert_eq!((refused.len(), refusals()), (17, 17), "{refused:?}");
         assert_eq!(
             refused[0],
             "the service TCP 198.51.100.1:80 (mh) cannot be added: the kernel has no scheduler mh \
              (modprobe ip_vs_mh)"
         );
         assert_eq!(refused[16], "24 more requests were refused");
-        assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
+        assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
     }
-    stage.reload(&text("wlc"), 2);
-    stage.await_table("TCP 198.51.100.1:80", &[(server, 1)]);
-    assert!(stage.status().ipvs.refused.is_empty());
-    assert_eq!(told(), 17);
+    balancer.reload(&text("wlc"), 2);
+    balancer.await_table("TCP 198.51.100.1:80", &[(server, 1)]);
+    assert!(balancer.status().ipvs.refused.is_empty());
+    assert_eq!(refusals(), 17);
 }
 
 #[test]
-fn in_a_large_table_every_service_has_its_turn() {
+fn drift_check_covers_every_service_of_a_large_table() {
     let mut text = String::new();
     for n in 1..=600 {
         let (high, low) = (n / 250, n % 250 + 1);
@@ -361,51 +371,54 @@ fn in_a_large_table_every_service_has_its_turn() {
              203.0.113.2 80 {{\n }}\n}}\n"
         );
     }
-    let stage = Scene::new(&text).start();
+    let balancer = Setup::new(&text).start();
     let server = at("203.0.113.2:80");
     let services = ["TCP 198.51.0.2:80", "TCP 198.51.1.1:80", "TCP 198.51.2.100:80"];
     for service in services {
-        stage.somebody(Request::DelDestination(service.parse().unwrap(), server));
+        balancer.change_externally(Request::DelDestination(service.parse().unwrap(), server));
     }
     // A missing service is detected at once, whichever batch is being compared.
     let gone: ServiceKey = "TCP 198.51.2.50:80".parse().unwrap();
-    stage.somebody(Request::DelService(gone));
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-    assert_eq!(stage.table("TCP 198.51.2.50:80"), Some(vec![(server.to_string(), 1)]));
-    eventually("all are put right", || {
-        stage.ask(&ServerRequest::Retry);
-        let right = |service: &&str| stage.table(service) == Some(vec![(server.to_string(), 1)]);
+    balancer.change_externally(Request::DelService(gone));
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+    assert_eq!(balancer.table("TCP 198.51.2.50:80"), Some(vec![(server.to_string(), 1)]));
+    eventually("all services are repaired", || {
+        balancer.request(&ServerRequest::Retry);
+        let right = |service: &&str| balancer.table(service) == Some(vec![(server.to_string(), 1)]);
         services.iter().all(right).then_some(())
     });
-    assert_eq!(stage.status().ipvs.repaired, 4);
+    assert_eq!(balancer.status().ipvs.repaired, 4);
 }
 
 #[test]
-fn a_killed_role_s_successor_changes_nothing_and_tells_nobody() {
+fn restart_after_a_kill_changes_nothing_and_sends_no_notifications() {
     let (socket, good) = listener();
     let (_other, other) = listener();
-    let fifo = |scene: &Scene| {
-        format!("global_defs {{\n lvs_notify_fifo {}\n}}\n", scene.path("fifo").display())
+    let fifo = |setup: &Setup| {
+        format!("global_defs {{\n lvs_notify_fifo {}\n}}\n", setup.path("fifo").display())
     };
     let servers =
         virtual_server("", &[&real_server(good, TCP_CHECK), &real_server(other, TCP_CHECK)]);
-    let mut scene = Scene::new("");
-    scene.text = fifo(&scene) + &servers;
-    let stage = scene.start();
+    let mut setup = Setup::new("");
+    setup.text = fifo(&setup) + &servers;
+    let balancer = setup.start();
     drop(socket);
-    stage.await_table(VIP, &[(other, 1)]);
-    let order = ServerCommand::Weight { weight: Some(7) };
-    assert!(matches!(stage.server(order, "198.51.100.1:80", &other.to_string()), Reply::Done(_)));
-    stage.await_table(VIP, &[(other, 7)]);
+    balancer.await_table(VIP, &[(other, 1)]);
+    let command = ServerCommand::Weight { weight: Some(7) };
+    assert!(matches!(
+        balancer.server(command, "198.51.100.1:80", &other.to_string()),
+        Reply::Done(_)
+    ));
+    balancer.await_table(VIP, &[(other, 7)]);
     // Start a successor on a copy of the saved state. The first process keeps running, and is ignored.
-    let mut scene = Scene::new(&(fifo_text(&stage) + &servers));
-    scene.kernel = stage.kernel.clone();
-    scene.restarts = 1;
+    let mut setup = Setup::new(&(fifo_text(&balancer) + &servers));
+    setup.kernel = balancer.kernel.clone();
+    setup.restarts = 1;
     for file in ["store", "overrides.json"] {
-        std::fs::copy(stage.path(file), scene.path(file)).unwrap();
+        std::fs::copy(balancer.path(file), setup.path(file)).unwrap();
     }
-    let before = stage.kernel.lock().counts().requests;
-    let successor = scene.start();
+    let before = balancer.kernel.lock().counts().requests;
+    let successor = setup.start();
     let status = successor.status();
     let web = &status.virtual_servers[0];
     assert_eq!(web.real_servers[0].state, Health::Down);
@@ -420,81 +433,82 @@ fn a_killed_role_s_successor_changes_nothing_and_tells_nobody() {
     drop(back);
 }
 
-fn fifo_text(stage: &support::Stage) -> String {
-    format!("global_defs {{\n lvs_notify_fifo {}\n}}\n", stage.path("fifo").display())
+fn fifo_text(balancer: &support::RunningRole) -> String {
+    format!("global_defs {{\n lvs_notify_fifo {}\n}}\n", balancer.path("fifo").display())
 }
 
 #[test]
 fn a_server_is_drained_until_its_connections_have_ended() {
     let (a, b) = two();
-    let stage = Scene::new(&plain()).start();
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    let balancer = Setup::new(&plain()).start();
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
     let key: ServiceKey = VIP.parse().unwrap();
-    stage.kernel.lock().set_connections(key, a, 2, 1, 0);
-    let order = ServerCommand::Drain { deadline_ms: None };
-    assert!(matches!(stage.server(order, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
-    stage.await_table(VIP, &[(a, 0), (b, 1)]);
-    let status = stage.status();
+    balancer.kernel.lock().set_connections(key, a, 2, 1, 0);
+    let command = ServerCommand::Drain { deadline_ms: None };
+    assert!(matches!(balancer.server(command, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
+    balancer.await_table(VIP, &[(a, 0), (b, 1)]);
+    let status = balancer.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert!(
         matches!(real.order, Some(control::balancing::Override::Drain { finished: false, .. })),
         "{real:?}"
     );
     assert_eq!((real.connections.active, real.connections.inactive), (2, 1));
-    stage.kernel.lock().set_connections(key, a, 0, 0, 0);
-    stage.await_table(VIP, &[(b, 1)]);
-    let status = stage.status();
+    balancer.kernel.lock().set_connections(key, a, 0, 0, 0);
+    balancer.await_table(VIP, &[(b, 1)]);
+    let status = balancer.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert!(matches!(real.order, Some(control::balancing::Override::Drain { finished: true, .. })));
-    assert!(matches!(stage.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    assert!(matches!(balancer.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
 }
 
 #[test]
-fn a_weight_for_all_brings_no_disabled_server_back() {
+fn weight_for_all_does_not_enable_a_disabled_server() {
     let (a, b) = two();
-    let stage = Scene::new(&plain()).start();
-    stage.server(ServerCommand::Disable, "all", "203.0.113.2");
-    let order = ServerCommand::Weight { weight: Some(7) };
-    let reply = stage.server(order, "all", "all");
+    let balancer = Setup::new(&plain()).start();
+    balancer.server(ServerCommand::Disable, "all", "203.0.113.2");
+    let command = ServerCommand::Weight { weight: Some(7) };
+    let reply = balancer.server(command, "all", "all");
     assert!(
         matches!(&reply, Reply::Done(text) if text.contains("still drained or disabled: [203.0.113.2]")),
         "{reply:?}"
     );
-    stage.await_table(VIP, &[(b, 7)]);
-    assert!(matches!(stage.server(order, "all", "203.0.113.2"), Reply::Done(_)));
-    stage.await_table(VIP, &[(a, 7), (b, 7)]);
+    balancer.await_table(VIP, &[(b, 7)]);
+    assert!(matches!(balancer.server(command, "all", "203.0.113.2"), Reply::Done(_)));
+    balancer.await_table(VIP, &[(a, 7), (b, 7)]);
 }
 
 #[test]
 fn the_last_usable_real_server_needs_force_and_stays_out_after_a_restart() {
     let (a, _) = two();
-    let stage = Scene::new(&plain()).start();
-    let disable = |server| stage.command(ServerCommand::Disable, "all", server, false);
+    let balancer = Setup::new(&plain()).start();
+    let disable = |server| balancer.command(ServerCommand::Disable, "all", server, false);
     for (server, part) in [("203.0.113.9", "there is no server"), ("all", "--force")] {
         assert!(matches!(disable(server), Reply::Error(text) if text.contains(part)), "{server}");
     }
     assert!(matches!(disable("203.0.113.3"), Reply::Done(_)));
     assert!(matches!(disable("203.0.113.2"), Reply::Error(text) if text.contains("--force")));
-    let scene = Scene::new(&plain());
-    std::fs::copy(stage.path("overrides.json"), scene.path("overrides.json")).unwrap();
-    assert_eq!(scene.start().table(VIP), Some(vec![(a.to_string(), 3)]));
+    let setup = Setup::new(&plain());
+    std::fs::copy(balancer.path("overrides.json"), setup.path("overrides.json")).unwrap();
+    assert_eq!(setup.start().table(VIP), Some(vec![(a.to_string(), 3)]));
 }
 
 #[test]
-fn an_order_is_for_the_protocol_that_the_real_server_is_named_with() {
+fn override_applies_only_to_the_named_protocol() {
     let (a, b) = two();
-    let stage = Scene::new(&(plain() + &plain().replace("TCP", "UDP"))).start();
-    let reply = stage.server(ServerCommand::Disable, "all", "[203.0.113.2]:udp:80");
+    let balancer = Setup::new(&(plain() + &plain().replace("TCP", "UDP"))).start();
+    let reply = balancer.server(ServerCommand::Disable, "all", "[203.0.113.2]:udp:80");
     assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
-    stage.await_table("UDP 198.51.100.1:80", &[(b, 1)]);
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    let reply = stage.server(ServerCommand::Disable, "tcp:198.51.100.1:80", "udp:203.0.113.3:80");
+    balancer.await_table("UDP 198.51.100.1:80", &[(b, 1)]);
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    let reply =
+        balancer.server(ServerCommand::Disable, "tcp:198.51.100.1:80", "udp:203.0.113.3:80");
     assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
 }
 
 #[test]
-fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
+fn override_applies_to_the_mark_family_that_has_the_server() {
     let marked = |family: &str, server: &str| {
         let server = real_server(at(server), "");
         format!("virtual_server fwmark 5 {{\n ip_family {family}\n {server}\n}}\n")
@@ -504,12 +518,12 @@ fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
         real_server(at("[2001:db8::3]:80"), "")
     );
     let text = marked("inet", "203.0.113.2:80") + &marked("inet6", "[2001:db8::2]:80") + &grouped;
-    let stage = Scene::new(&text).start();
+    let balancer = Setup::new(&text).start();
     for (mark, server) in [(5, "203.0.113.2"), (5, "2001:db8::2"), (6, "2001:db8::3")] {
-        let reply = stage.server(ServerCommand::Disable, &format!("fwmark:{mark}"), server);
+        let reply = balancer.server(ServerCommand::Disable, &format!("fwmark:{mark}"), server);
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }
-    for (shown, name) in stage.status().virtual_servers.iter().zip(["FWM 5", "FWM 5 IPv6"]) {
+    for (shown, name) in balancer.status().virtual_servers.iter().zip(["FWM 5", "FWM 5 IPv6"]) {
         assert_eq!(shown.name, name);
         let mut subjects = shown.history.iter().filter_map(|record| record.subject.as_deref());
         assert!(!shown.history.is_empty() && subjects.all(|it| it.ends_with(name)), "{shown:?}");
@@ -517,24 +531,24 @@ fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
 }
 
 #[test]
-fn the_table_stays_when_asked_for_and_goes_with_the_supervisor() {
-    let mut scene = Scene::new(&plain());
-    scene.keep_services = true;
-    let kernel = scene.start().stop();
+fn table_stays_with_keep_services_and_is_emptied_when_the_supervisor_exits() {
+    let mut setup = Setup::new(&plain());
+    setup.keep_services = true;
+    let kernel = setup.start().stop();
     assert_eq!(kernel.lock().contents().len(), 1);
-    let kernel = Scene::new(&plain()).start().orphan();
+    let kernel = Setup::new(&plain()).start().orphan();
     assert!(kernel.lock().contents().is_empty());
 }
 
 /// The killed process has saved nothing, as when it was still filling the table.
 #[test]
-fn a_clean_up_leaves_what_a_stop_leaves() {
+fn cleanup_leaves_the_same_table_as_a_stop() {
     let text = format!("global_defs {{\n lvs_sync_daemon lo\n}}\n{}", plain());
     for keep in [false, true] {
-        let killed = Scene::new(&text).start();
-        let mut scene = Scene::new(&text);
-        (scene.kernel, scene.keep_services) = (killed.kernel.clone(), keep);
-        let kernel = scene.release();
+        let killed = Setup::new(&text).start();
+        let mut setup = Setup::new(&text);
+        (setup.kernel, setup.keep_services) = (killed.kernel.clone(), keep);
+        let kernel = setup.release();
         assert_eq!(kernel.lock().contents().len(), usize::from(keep));
         assert!(kernel.lock().daemons().unwrap().is_empty());
     }
@@ -549,18 +563,18 @@ fn inhibited_servers_keep_their_weight_until_their_first_result() {
         let settings = format!("alpha\n inhibit_on_failure\n warmup {warmup}");
         virtual_server(&settings, &[&servers[0], &servers[1]])
     };
-    let mut scene = Scene::new(&text("0"));
-    scene.keep_services = true;
-    let stage = scene.start();
-    stage.await_table(VIP, &[(good, 3), (bad, 3)]);
-    let mut scene = Scene::new(&text("4000000"));
-    scene.kernel = stage.stop();
+    let mut setup = Setup::new(&text("0"));
+    setup.keep_services = true;
+    let balancer = setup.start();
+    balancer.await_table(VIP, &[(good, 3), (bad, 3)]);
+    let mut setup = Setup::new(&text("4000000"));
+    setup.kernel = balancer.stop();
     drop(gone);
-    let stage = scene.start();
-    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-    stage.await_table(VIP, &[(good, 3), (bad, 3)]);
-    stage.reload(&text("0"), 2);
-    stage.await_table(VIP, &[(good, 3), (bad, 0)]);
+    let balancer = setup.start();
+    assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+    balancer.await_table(VIP, &[(good, 3), (bad, 3)]);
+    balancer.reload(&text("0"), 2);
+    balancer.await_table(VIP, &[(good, 3), (bad, 0)]);
 }
 
 /// A check that has no result while a test runs.
@@ -570,27 +584,27 @@ const LATE_CHECK: &str = "TCP_CHECK {\n warmup 4000000\n }";
 fn a_start_warns_only_of_servers_that_the_file_lacks() {
     let (a, b) = two();
     let text = virtual_server("alpha", &[&real_server(a, LATE_CHECK)]);
-    let stage = Scene::after(&plain(), &text).start();
-    let told = stage.told("strays");
+    let balancer = Setup::after(&plain(), &text).start();
+    let reported = balancer.messages("strays");
     assert!(
-        matches!(&told[..], [it] if it.ends_with(&format!("without health checks: {b} of {VIP}"))),
-        "{told:?}"
+        matches!(&reported[..], [it] if it.ends_with(&format!("without health checks: {b} of {VIP}"))),
+        "{reported:?}"
     );
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
 }
 
 #[test]
-fn a_server_that_was_found_leaves_with_its_block_also_before_its_first_result() {
+fn inherited_server_is_removed_with_its_block_before_its_first_result() {
     let (a, b) = two();
     let servers = [real_server(a, LATE_CHECK), real_server(b, "")];
-    let stage =
-        Scene::after(&plain(), &virtual_server("alpha", &[&servers[0], &servers[1]])).start();
-    stage.reload(&virtual_server("alpha", &[&servers[1]]), 2);
-    assert_eq!(stage.table(VIP), Some(vec![(b.to_string(), 1)]));
+    let balancer =
+        Setup::after(&plain(), &virtual_server("alpha", &[&servers[0], &servers[1]])).start();
+    balancer.reload(&virtual_server("alpha", &[&servers[1]]), 2);
+    assert_eq!(balancer.table(VIP), Some(vec![(b.to_string(), 1)]));
 }
 
 #[test]
-fn servers_that_were_found_serve_until_their_checks_have_decided_the_quorum() {
+fn inherited_servers_serve_until_their_checks_decide_the_quorum() {
     let sorry = at("203.0.113.9:80");
     for inhibit in [false, true] {
         let [(_good, good), (gone, late)] = [listener(), listener()];
@@ -604,51 +618,51 @@ fn servers_that_were_found_serve_until_their_checks_have_decided_the_quorum() {
             all.filter(|(_, weight)| inhibit || *weight > 0).collect()
         };
         let waiting = text("alpha", [TCP_CHECK, LATE_CHECK]);
-        Scene::new(&waiting).start().await_table(VIP, &table([0, 0, 1]));
-        let stage = Scene::after(&text("", ["", ""]), &waiting).start();
-        eventually("the first result", || stage.told("server-up").pop());
-        assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
-        stage.await_table(VIP, &table([1, 1, 0]));
+        Setup::new(&waiting).start().await_table(VIP, &table([0, 0, 1]));
+        let balancer = Setup::after(&text("", ["", ""]), &waiting).start();
+        eventually("the first result", || balancer.messages("server-up").pop());
+        assert!(matches!(balancer.request(&ServerRequest::Retry), Reply::Done(_)));
+        balancer.await_table(VIP, &table([1, 1, 0]));
         drop(gone);
-        stage.reload(&text("alpha", [TCP_CHECK, TCP_CHECK]), 2);
-        stage.await_table(VIP, &table([0, 0, 1]));
+        balancer.reload(&text("alpha", [TCP_CHECK, TCP_CHECK]), 2);
+        balancer.await_table(VIP, &table([0, 0, 1]));
     }
 }
 
 #[test]
-fn a_weight_or_a_drain_does_not_remove_a_server_that_was_found_and_has_no_result_yet() {
+fn weight_or_drain_keeps_an_inherited_server_without_a_result() {
     let (a, b) = two();
     let servers = [real_server(a, LATE_CHECK), real_server(b, LATE_CHECK)];
     let text = virtual_server("alpha\n sorry_server 203.0.113.9 80", &[&servers[0], &servers[1]]);
-    let stage = Scene::after(&plain(), &text).start();
-    stage.kernel.lock().set_connections(VIP.parse().unwrap(), a, 2, 1, 0);
-    let order = |order, server| {
-        assert!(matches!(stage.server(order, "all", server), Reply::Done(_)));
+    let balancer = Setup::after(&plain(), &text).start();
+    balancer.kernel.lock().set_connections(VIP.parse().unwrap(), a, 2, 1, 0);
+    let send = |command, server| {
+        assert!(matches!(balancer.server(command, "all", server), Reply::Done(_)));
     };
-    order(ServerCommand::Weight { weight: Some(5) }, "all");
-    stage.await_table(VIP, &[(a, 3), (b, 1)]);
-    order(ServerCommand::Weight { weight: Some(0) }, "203.0.113.2");
-    stage.await_table(VIP, &[(a, 0), (b, 1)]);
-    order(ServerCommand::Drain { deadline_ms: None }, "203.0.113.2");
-    stage.await_table(VIP, &[(a, 0), (b, 1)]);
-    order(ServerCommand::Disable, "203.0.113.2");
-    stage.await_table(VIP, &[(b, 1)]);
+    send(ServerCommand::Weight { weight: Some(5) }, "all");
+    balancer.await_table(VIP, &[(a, 3), (b, 1)]);
+    send(ServerCommand::Weight { weight: Some(0) }, "203.0.113.2");
+    balancer.await_table(VIP, &[(a, 0), (b, 1)]);
+    send(ServerCommand::Drain { deadline_ms: None }, "203.0.113.2");
+    balancer.await_table(VIP, &[(a, 0), (b, 1)]);
+    send(ServerCommand::Disable, "203.0.113.2");
+    balancer.await_table(VIP, &[(b, 1)]);
 }
 
 #[test]
-fn fifo_lines_tell_servers_and_quorum_in_order() {
+fn fifo_reports_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};
     let (socket, good) = listener();
-    let mut scene = Scene::new("");
-    let fifo = scene.path("fifo");
-    scene.text = format!(
+    let mut setup = Setup::new("");
+    let fifo = setup.path("fifo");
+    setup.text = format!(
         "global_defs {{\n lvs_notify_fifo {}\n}}\n{}",
         fifo.display(),
         virtual_server("", &[&real_server(good, TCP_CHECK)])
     );
-    let stage = scene.start();
+    let balancer = setup.start();
     eventually("the FIFO", || fifo.exists().then_some(()));
-    let (lines, heard) = std::sync::mpsc::channel();
+    let (lines, received) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let reader = BufReader::new(std::fs::File::open(&fifo).unwrap());
         for line in reader.lines().map_while(Result::ok) {
@@ -658,31 +672,31 @@ fn fifo_lines_tell_servers_and_quorum_in_order() {
         }
     });
     drop(socket);
-    let next = || heard.recv_timeout(support::TEST_TIMEOUT).unwrap();
+    let next = || received.recv_timeout(support::TEST_TIMEOUT).unwrap();
     assert_eq!(next(), "VS [198.51.100.1]:tcp:80 UP");
     let server = format!("[{}]:tcp:{}", good.ip(), good.port());
     assert_eq!(next(), format!("RS {server} [198.51.100.1]:tcp:80 DOWN"));
     assert_eq!(next(), "VS [198.51.100.1]:tcp:80 DOWN");
-    drop(stage);
+    drop(balancer);
 }
 
 #[test]
 fn the_dump_omits_the_query_of_a_check() {
     let (_socket, at) = listener();
     let check = "HTTP_GET {\n url {\n path /health?token=xyz\n }\n }";
-    let stage = Scene::new(&virtual_server("", &[&real_server(at, check)])).start();
-    stage.order(&ToRole::Dump { what: Dump::Data }, None);
-    let path = stage.path("keepalived_check.data");
+    let balancer = Setup::new(&virtual_server("", &[&real_server(at, check)])).start();
+    balancer.send(&ToRole::Dump { what: Dump::Data }, None);
+    let path = balancer.path("keepalived_check.data");
     eventually("the path", || {
         std::fs::read_to_string(&path).ok().filter(|text| text.contains("= /health\n"))
     });
 }
 
 #[test]
-fn the_dump_has_keepalived_s_labels() {
-    let stage = Scene::new(&plain()).start();
-    stage.order(&ToRole::Dump { what: Dump::Data }, None);
-    let path = stage.path("keepalived_check.data");
+fn dump_has_the_same_labels_as_keepalived() {
+    let balancer = Setup::new(&plain()).start();
+    balancer.send(&ToRole::Dump { what: Dump::Data }, None);
+    let path = balancer.path("keepalived_check.data");
     let text = eventually("the dump", || {
         std::fs::read_to_string(&path).ok().filter(|text| text.contains("203.0.113.3"))
     });

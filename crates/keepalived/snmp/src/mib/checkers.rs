@@ -15,12 +15,12 @@ use netlink::ipvs::{Protocol, SchedulerFlags};
 use sorting::Arrange as _;
 
 use super::servers::{self, Servers};
-use super::show::{
+use super::table::{Column, Key, ObjectValue, Objects, RowPosition, Table, column, objects, shown};
+use super::traps::{Trap, router_id};
+use super::values::{
     address, address_type, command, counter, counter64, forwarding, gauge, high, int, low, micros,
     seconds, text, truth, tunnel_checksum, tunnel_port, tunnel_type,
 };
-use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects, shown};
-use super::traps::{Trap, router_id};
 use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 6] {
@@ -30,7 +30,7 @@ pub(super) fn tables() -> [Box<dyn Objects>; 6] {
         objects::<VirtualServers>(),
         objects::<Servers>(),
         objects::<SyncDaemon>(),
-        objects::<TimeOuts>(),
+        objects::<Timeouts>(),
     ]
 }
 
@@ -45,12 +45,12 @@ impl Table for Groups {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::numbered(world.model.virtual_server_groups.len())
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::numbered(data.model.virtual_server_groups.len())
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<&str> {
-        Some(&world.model.virtual_server_groups.get(at)?.name)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<&str> {
+        Some(&data.model.virtual_server_groups.get(at)?.name)
     }
 }
 
@@ -98,21 +98,22 @@ impl Table for Members {
     type Row<'a> = &'a GroupEntry;
 
     /// Marks come before addresses, as in Keepalived.
-    fn keys(world: &MibData) -> Vec<Key> {
+    fn keys(data: &MibData) -> Vec<Key> {
         let mut keys = Vec::new();
-        for (group, number) in world.model.virtual_server_groups.iter().zip(1_u32..) {
-            let mut places: Vec<_> = (0..group.entries.len()).collect();
-            places.arrange_by_key(|at| addresses(&group.entries[*at]).is_some());
-            let places = places.into_iter().zip(1..);
+        for (group, number) in data.model.virtual_server_groups.iter().zip(1_u32..) {
+            let mut indexes: Vec<_> = (0..group.entries.len()).collect();
+            indexes.arrange_by_key(|at| addresses(&group.entries[*at]).is_some());
+            let indexes = indexes.into_iter().zip(1..);
             keys.extend(
-                places.map(|(at, member)| Key::new([number, member], [number as usize - 1, at, 0])),
+                indexes
+                    .map(|(at, member)| Key::new([number, member], [number as usize - 1, at, 0])),
             );
         }
         keys
     }
 
-    fn row(world: &MibData, [group, at, _]: RowPosition) -> Option<&GroupEntry> {
-        world.model.virtual_server_groups.get(group)?.entries.get(at)
+    fn row(data: &MibData, [group, at, _]: RowPosition) -> Option<&GroupEntry> {
+        data.model.virtual_server_groups.get(group)?.entries.get(at)
     }
 }
 
@@ -121,7 +122,7 @@ impl Table for Members {
 pub(super) struct Virtual<'a> {
     pub(super) model: &'a VirtualServer,
     /// `None` if the balancer is not running, or has not loaded this virtual server yet.
-    pub(super) now: Option<&'a balancing::VirtualServer>,
+    pub(super) status: Option<&'a balancing::VirtualServer>,
 }
 
 impl MibData {
@@ -129,7 +130,7 @@ impl MibData {
     pub(super) fn virtual_server(&self, at: usize) -> Option<Virtual<'_>> {
         let model = self.model.virtual_servers.get(at)?;
         let all = self.balancing.as_ref().map_or(&[][..], |all| &all.virtual_servers);
-        let is_it = |it: &&balancing::VirtualServer| match &model.service {
+        let matches_model = |it: &&balancing::VirtualServer| match &model.service {
             Service::Address(address) => {
                 it.settings.address == Some(*address) && it.protocol == model.protocol.word()
             }
@@ -144,8 +145,8 @@ impl MibData {
             }
         };
         // It usually has the same index in the balancer's state.
-        let now = all.get(at).filter(is_it).or_else(|| all.iter().find(is_it));
-        Some(Virtual { model, now })
+        let status = all.get(at).filter(matches_model).or_else(|| all.iter().find(matches_model));
+        Some(Virtual { model, status })
     }
 }
 
@@ -160,24 +161,24 @@ impl Virtual<'_> {
     /// The kernel's counters; a group has several services.
     fn counters(&self) -> Counters {
         let mut sum = Counters::default();
-        for service in self.now.iter().flat_map(|now| &now.services) {
+        for service in self.status.iter().flat_map(|status| &status.services) {
             sum += service.counters;
         }
         sum
     }
 
     fn servers_up(&self) -> usize {
-        let servers = self.now.map_or(&[][..], |now| &now.real_servers);
+        let servers = self.status.map_or(&[][..], |status| &status.real_servers);
         servers.iter().filter(|server| server.is_up()).count()
     }
 
-    fn has(&self, flag: SchedulerFlags) -> Shown {
+    fn has(&self, flag: SchedulerFlags) -> ObjectValue {
         truth(self.model.scheduler_flags.contains(flag))
     }
 }
 
 /// `tcp(1), udp(2), sctp(3)`
-fn protocol(protocol: Protocol) -> Shown {
+fn protocol(protocol: Protocol) -> ObjectValue {
     match protocol {
         Protocol::Tcp => int(1),
         Protocol::Udp => int(2),
@@ -217,7 +218,7 @@ impl Table for VirtualServers {
         column(8, |it| match it.model.service {
             Service::FwMark(_) => None,
             // A group of marks: `other`.
-            _ if it.now.is_some_and(|now| now.protocol.is_empty()) => int(4),
+            _ if it.status.is_some_and(|status| status.protocol.is_empty()) => int(4),
             _ => protocol(it.model.protocol),
         }),
         // virtualServerLoadBalancingAlgo
@@ -228,13 +229,13 @@ impl Table for VirtualServers {
             ];
             int(ALGORITHMS
                 .iter()
-                .position(|it2| *it2 == &*it.model.scheduler)
+                .position(|name| *name == &*it.model.scheduler)
                 .map_or(99, |at| at + 1))
         }),
         // virtualServerLoadBalancingKind
         column(10, |it| forwarding(it.model.forwarding)),
         // virtualServerStatus
-        column(11, |it| truth(it.now?.state != Health::Down)),
+        column(11, |it| truth(it.status?.state != Health::Down)),
         // virtualServerVirtualHost
         column(12, |it| text(it.model.virtualhost.as_deref()?)),
         // virtualServerPersist
@@ -245,8 +246,8 @@ impl Table for VirtualServers {
         column(15, |it| {
             let prefix = it.model.persistence_granularity.unwrap_or(32);
             let mask = u32::MAX.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(0);
-            let is_here = it.address().is_none_or(|address| address.is_ipv4());
-            address(Ipv4Addr::from(mask).into()).filter(|_| is_here)
+            let has_family = it.address().is_none_or(|address| address.is_ipv4());
+            address(Ipv4Addr::from(mask).into()).filter(|_| has_family)
         }),
         // virtualServerDelayLoop
         column(16, |it| seconds(it.model.delay_loop)),
@@ -257,13 +258,13 @@ impl Table for VirtualServers {
         // virtualServerOmega
         column(19, |it| truth(it.model.omega)),
         // virtualServerRealServersTotal
-        column(20, |it| gauge(it.now?.real_servers.len())),
+        column(20, |it| gauge(it.status?.real_servers.len())),
         // virtualServerRealServersUp
         column(21, |it| gauge(it.servers_up())),
         // virtualServerQuorum
         column(22, |it| gauge(it.model.quorum)),
         // virtualServerQuorumStatus
-        column(23, |it| truth(it.now?.state == Health::Up)),
+        column(23, |it| truth(it.status?.state == Health::Up)),
         // virtualServerQuorumUp
         column(24, |it| command(it.model.quorum_up.as_deref())),
         // virtualServerQuorumDown
@@ -315,9 +316,9 @@ impl Table for VirtualServers {
         column(50, |it| high(it.counters().byte_rate_out)),
         // virtualServerPersistGranularity6
         column(51, |it| {
-            let is_here = it.address().is_none_or(|address| address.is_ipv6());
+            let has_family = it.address().is_none_or(|address| address.is_ipv6());
             let prefix = it.model.persistence_granularity.filter(|_| it.model.family == Family::V6);
-            gauge(prefix.map_or(u32::MAX, u32::from)).filter(|_| is_here)
+            gauge(prefix.map_or(u32::MAX, u32::from)).filter(|_| has_family)
         }),
         // virtualServerHashed: never set
         column(52, |_| truth(false)),
@@ -348,12 +349,12 @@ impl Table for VirtualServers {
     ];
     type Row<'a> = Virtual<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::numbered(world.model.virtual_servers.len())
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::numbered(data.model.virtual_servers.len())
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Virtual<'_>> {
-        world.virtual_server(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Virtual<'_>> {
+        data.virtual_server(at)
     }
 }
 
@@ -388,23 +389,23 @@ impl Table for SyncDaemon {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<Self::Row<'_>> {
-        Some(&world.model.global.vrrp.lvs_sync_daemon)
+    fn row(data: &MibData, _: RowPosition) -> Option<Self::Row<'_>> {
+        Some(&data.model.global.vrrp.lvs_sync_daemon)
     }
 }
 
 /// `lvsTimeouts`
-struct TimeOuts;
+struct Timeouts;
 
-impl Table for TimeOuts {
+impl Table for Timeouts {
     const ENTRY: &'static [u32] = &keepalived![3, 7];
     const COLUMNS: &'static [Column<Self>] = &[
         // lvsTimeoutTcp
-        column(1, |world| int(world.model.global.lvs.timeout_tcp?.as_secs())),
+        column(1, |data| int(data.model.global.lvs.timeout_tcp?.as_secs())),
         // lvsTimeoutTcpFin
-        column(2, |world| int(world.model.global.lvs.timeout_tcp_fin?.as_secs())),
+        column(2, |data| int(data.model.global.lvs.timeout_tcp_fin?.as_secs())),
         // lvsTimeoutUdp
-        column(3, |world| int(world.model.global.lvs.timeout_udp?.as_secs())),
+        column(3, |data| int(data.model.global.lvs.timeout_udp?.as_secs())),
     ];
     type Row<'a> = &'a MibData;
 
@@ -412,8 +413,8 @@ impl Table for TimeOuts {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
-        Some(world)
+    fn row(data: &MibData, _: RowPosition) -> Option<&MibData> {
+        Some(data)
     }
 }
 
@@ -421,42 +422,43 @@ impl Table for TimeOuts {
 /// server, or `REAL SERVER of VIRTUAL SERVER`.
 ///
 /// The state comes from the event, because it may have changed again before the snapshot was taken.
-pub(super) fn trap(world: &MibData, event: &Record) -> Option<Trap> {
+pub(super) fn trap(data: &MibData, event: &Record) -> Option<Trap> {
     let subject = event.subject.as_deref()?;
     let status = truth(event.to.as_deref() == Some(Health::Up.word()));
     let (server, service) = match subject.split_once(" of ") {
         Some((server, service)) => (Some(server), service),
         None => (None, subject),
     };
-    let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
-    let mut called = all.filter(|it| it.now.is_some_and(|now| now.name == service));
+    let all = (0..data.model.virtual_servers.len()).filter_map(|at| data.virtual_server(at));
+    let mut candidates = all.filter(|it| it.status.is_some_and(|status| status.name == service));
     let Some(server) = server else {
-        return Some(quorum_changed(world, &called.next()?, status));
+        return Some(quorum_changed(data, &candidates.next()?, status));
     };
     let (found, mut server) =
-        called.find_map(|it| Some((it, servers::objects_of(&it, server, &[3, 4, 5])?)))?;
+        candidates.find_map(|it| Some((it, servers::objects_of(&it, server, &[3, 4, 5])?)))?;
     server.push((Oid::from(Servers::ENTRY).with(&[servers::STATUS]), status));
-    let values = [server, which(&found), objects_of(&found, &[21, 20])].concat();
-    Some(Trap::new(keepalived![3, 5, 0, 1], [values, named(world)].concat()))
+    let values = [server, identity(&found), objects_of(&found, &[21, 20])].concat();
+    Some(Trap::new(keepalived![3, 5, 0, 1], [values, router_id_object(data)].concat()))
 }
 
 /// The shutdown trap of each virtual server.
-pub(super) fn farewell(world: &MibData) -> Vec<Trap> {
+pub(super) fn shutdown_traps(data: &MibData) -> Vec<Trap> {
     const SHUTDOWN: i32 = 3;
-    let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
-    all.map(|it| quorum_changed(world, &it, int(SHUTDOWN))).collect()
+    let all = (0..data.model.virtual_servers.len()).filter_map(|at| data.virtual_server(at));
+    all.map(|it| quorum_changed(data, &it, int(SHUTDOWN))).collect()
 }
 
 const QUORUM_STATUS: u32 = 23;
 
-fn quorum_changed(world: &MibData, it: &Virtual<'_>, status: Shown) -> Trap {
+fn quorum_changed(data: &MibData, it: &Virtual<'_>, status: ObjectValue) -> Trap {
     let status = vec![(Oid::from(VirtualServers::ENTRY).with(&[QUORUM_STATUS]), status)];
-    let values = [which(it), status, objects_of(it, &[22, 21, 20]), named(world)].concat();
+    let values =
+        [identity(it), status, objects_of(it, &[22, 21, 20]), router_id_object(data)].concat();
     Trap::new(keepalived![3, 5, 0, 2], values)
 }
 
 /// Objects of a virtual server without their index.
-fn objects_of(it: &Virtual<'_>, ids: &[u32]) -> Vec<(Oid, Shown)> {
+fn objects_of(it: &Virtual<'_>, ids: &[u32]) -> Vec<(Oid, ObjectValue)> {
     let object = |id: &u32| {
         (Oid::from(VirtualServers::ENTRY).with(&[*id]), shown::<VirtualServers>(it, *id))
     };
@@ -464,7 +466,7 @@ fn objects_of(it: &Virtual<'_>, ids: &[u32]) -> Vec<(Oid, Shown)> {
 }
 
 /// The objects that identify a virtual server.
-fn which(it: &Virtual<'_>) -> Vec<(Oid, Shown)> {
+fn identity(it: &Virtual<'_>) -> Vec<(Oid, ObjectValue)> {
     let ids: &[u32] = match it.model.service {
         Service::FwMark(_) => &[2, 4],
         Service::Address(_) => &[2, 5, 6, 7],
@@ -475,6 +477,6 @@ fn which(it: &Virtual<'_>) -> Vec<(Oid, Shown)> {
     [objects_of(it, ids), vec![protocol]].concat()
 }
 
-fn named(world: &MibData) -> Vec<(Oid, Shown)> {
-    vec![(keepalived![1, 2, 0].into(), text(&router_id(&world.model)))]
+fn router_id_object(data: &MibData) -> Vec<(Oid, ObjectValue)> {
+    vec![(keepalived![1, 2, 0].into(), text(&router_id(&data.model)))]
 }

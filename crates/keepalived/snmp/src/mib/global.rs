@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use keepalived_conf::model::Model;
 use keepalived_conf::model::global::{FlushOnStop, Mail};
 
-use super::show::{address, gauge, int, seconds, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
 use super::traps::router_id;
+use super::values::{address, gauge, int, seconds, text, truth};
 use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 3] {
@@ -50,8 +50,8 @@ impl Table for Daemon {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&Model> {
-        Some(&world.model)
+    fn row(data: &MibData, _: RowPosition) -> Option<&Model> {
+        Some(&data.model)
     }
 }
 
@@ -70,7 +70,7 @@ impl Table for Mailing {
     const ENTRY: &'static [u32] = &keepalived![1, 3];
     const COLUMNS: &'static [Column<Self>] = &[
         // smtpServerAddressType
-        column(1, |mail| super::show::address_type(Self::server(mail))),
+        column(1, |mail| super::values::address_type(Self::server(mail))),
         // smtpServerAddress
         column(2, |mail| address(Self::server(mail))),
         // smtpServerTimeout
@@ -94,8 +94,8 @@ impl Table for Mailing {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&Mail> {
-        Some(&world.model.global.mail)
+    fn row(data: &MibData, _: RowPosition) -> Option<&Mail> {
+        Some(&data.model.global.mail)
     }
 }
 
@@ -110,11 +110,11 @@ impl Table for Recipients {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::numbered(world.model.global.mail.recipients.len())
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::numbered(data.model.global.mail.recipients.len())
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<&str> {
-        world.model.global.mail.recipients.get(at).map(String::as_str)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<&str> {
+        data.model.global.mail.recipients.get(at).map(String::as_str)
     }
 }

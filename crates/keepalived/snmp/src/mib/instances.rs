@@ -6,8 +6,8 @@ use control::snapshot::State;
 use keepalived_conf::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use keepalived_conf::model::{Instance, SyncGroup};
 
-use super::show::{address, address_type, command, gauge, int, seconds, text, truth};
-use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::table::{Column, Key, ObjectValue, Objects, RowPosition, Table, column, objects};
+use super::values::{address, address_type, command, gauge, int, seconds, text, truth};
 use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 3] {
@@ -54,13 +54,13 @@ impl Table for Groups {
     ];
     type Row<'a> = (&'a SyncGroup, Option<State>);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::numbered(world.model.sync_groups.len())
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::numbered(data.model.sync_groups.len())
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
-        let group = world.model.sync_groups.get(at)?;
-        let mut states = world.failover.iter().flat_map(|snapshot| &snapshot.groups);
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
+        let group = data.model.sync_groups.get(at)?;
+        let mut states = data.failover.iter().flat_map(|snapshot| &snapshot.groups);
         Some((group, states.find(|it| group.name == *it.name).map(|it| it.state)))
     }
 }
@@ -75,12 +75,12 @@ impl Table for Members {
     ];
     type Row<'a> = &'a str;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::of_lists(world.model.sync_groups.iter().map(|group| group.members.len()))
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::of_lists(data.model.sync_groups.iter().map(|group| group.members.len()))
     }
 
-    fn row(world: &MibData, [group, member, _]: RowPosition) -> Option<&str> {
-        Some(world.model.sync_groups.get(group)?.members.get(member)?)
+    fn row(data: &MibData, [group, member, _]: RowPosition) -> Option<&str> {
+        Some(data.model.sync_groups.get(group)?.members.get(member)?)
     }
 }
 
@@ -89,8 +89,8 @@ impl Table for Members {
 pub(super) struct Router<'a> {
     pub(super) model: &'a Instance,
     /// `None` if the failover role is not running, or has not loaded this router yet.
-    pub(super) now: Option<&'a snapshot::Instance>,
-    pub(super) world: &'a MibData,
+    pub(super) status: Option<&'a snapshot::Instance>,
+    pub(super) data: &'a MibData,
 }
 
 impl MibData {
@@ -99,9 +99,9 @@ impl MibData {
         let model = self.model.vrrp.get(at)?;
         let all = self.failover.as_ref().map_or(&[][..], |snapshot| &snapshot.instances);
         // It usually has the same index in the snapshot.
-        let here = all.get(at).filter(|it| model.name == *it.name);
-        let now = here.or_else(|| all.iter().find(|it| model.name == *it.name));
-        Some(Router { model, now, world: self })
+        let same_index = all.get(at).filter(|it| model.name == *it.name);
+        let status = same_index.or_else(|| all.iter().find(|it| model.name == *it.name));
+        Some(Router { model, status, data: self })
     }
 
     /// The state of an interface, by name.
@@ -116,8 +116,8 @@ impl<'a> Router<'a> {
     pub(super) fn device(&self) -> Option<&'a str> {
         let own = self.model.own_device.as_ref().map(OwnDevice::name);
         // The running device may have another name than the configuration would give it.
-        let now = self.now.map(|it| it.settings.vmac_interface.as_str());
-        now.filter(|name| !name.is_empty()).or(own).or(self.model.interface.as_deref())
+        let status = self.status.map(|it| it.settings.vmac_interface.as_str());
+        status.filter(|name| !name.is_empty()).or(own).or(self.model.interface.as_deref())
     }
 }
 
@@ -131,17 +131,17 @@ impl Table for Instances {
         // vrrpInstanceVirtualRouterId
         column(3, |it| gauge(it.model.vrid.get())),
         // vrrpInstanceState
-        column(4, |it| int(number(it.now.map(|now| now.state)))),
+        column(4, |it| int(number(it.status.map(|status| status.state)))),
         // vrrpInstanceInitialState
         column(5, |it| int(initial_state(it.model))),
         // vrrpInstanceWantedState
-        column(6, |it| int(number(it.now.map(|now| now.wanted)))),
+        column(6, |it| int(number(it.status.map(|status| status.wanted)))),
         // vrrpInstanceBasePriority
         column(7, |it| int(it.model.priority.get())),
         // vrrpInstanceEffectivePriority
-        column(8, |it| int(it.now?.priority.effective)),
+        column(8, |it| int(it.status?.priority.effective)),
         // vrrpInstanceVipsStatus
-        column(9, |it| truth(it.now?.addresses.iter().all(|address| address.set))),
+        column(9, |it| truth(it.status?.addresses.iter().all(|address| address.set))),
         // vrrpInstancePrimaryInterface
         column(10, |it| text(it.device()?)),
         // vrrpInstanceTrackPrimaryIf
@@ -166,7 +166,7 @@ impl Table for Instances {
         // vrrpInstanceLvsSyncInterface
         column(17, |it| text(sync_interface(it)?)),
         // vrrpInstanceSyncGroup
-        column(18, |it| text(&it.world.model.sync_group_of(&it.model.name)?.name)),
+        column(18, |it| text(&it.data.model.sync_group_of(&it.model.name)?.name)),
         // vrrpInstanceGarpDelay
         column(19, |it| seconds(it.model.garp.delay)),
         // vrrpInstanceSmtpAlert
@@ -207,12 +207,12 @@ impl Table for Instances {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::numbered(world.model.vrrp.len())
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::numbered(data.model.vrrp.len())
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
-        world.router(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
+        data.router(at)
     }
 }
 
@@ -226,12 +226,12 @@ pub(super) fn initial_state(instance: &Instance) -> i32 {
 
 /// The interface of the IPVS synchronisation daemon that follows this router.
 fn sync_interface<'a>(it: &Router<'a>) -> Option<&'a str> {
-    let sync = it.world.model.global.vrrp.lvs_sync_daemon.as_ref()?;
+    let sync = it.data.model.global.vrrp.lvs_sync_daemon.as_ref()?;
     let follows = sync.instance.as_ref().is_some_and(|name| *name == it.model.name);
     follows.then_some(&*sync.interface)
 }
 
-fn multicast(it: &Router<'_>, show: fn(std::net::IpAddr) -> Shown) -> Shown {
+fn multicast(it: &Router<'_>, show: fn(std::net::IpAddr) -> ObjectValue) -> ObjectValue {
     match it.model.transport {
         Transport::Multicast { group } => show(group),
         Transport::Unicast { .. } => None,

@@ -5,19 +5,19 @@
 
 mod checkers;
 mod global;
-mod held;
 mod instances;
+mod router_resources;
 mod routers;
 mod routers_v2;
 mod routers_v3;
 mod servers;
-mod show;
 mod table;
 #[cfg(test)]
 mod tests;
 mod tracked;
 mod trackers;
 mod traps;
+mod values;
 
 use std::rc::Rc;
 
@@ -27,7 +27,7 @@ use keepalived_conf::model::Model;
 use keepalived_conf::model::global::Snmp;
 use sorting::Arrange as _;
 use table::Objects;
-pub(crate) use traps::{Transitions, Trap, needs_facts};
+pub(crate) use traps::{Transitions, Trap, needs_snapshot};
 
 /// `keepalived` of KEEPALIVED-MIB, and what is below it.
 macro_rules! keepalived {
@@ -76,14 +76,14 @@ impl MibData {
 
 /// All objects that are served.
 pub(crate) struct Mib {
-    pub(crate) world: MibData,
+    pub(crate) data: MibData,
     tables: Vec<Box<dyn Objects>>,
 }
 
 impl Mib {
     /// The objects that the configuration enables.
-    pub(crate) fn new(world: MibData) -> Self {
-        let wanted = &world.model.global.snmp;
+    pub(crate) fn new(data: MibData) -> Self {
+        let wanted = &data.model.global.snmp;
         let mut tables = Vec::new();
         if wanted.vrrp || wanted.checker {
             tables.extend(global::tables());
@@ -92,7 +92,7 @@ impl Mib {
             tables.extend(instances::tables());
             tables.extend(tracked::tables());
             tables.extend(trackers::tables());
-            tables.extend(held::tables());
+            tables.extend(router_resources::tables());
         }
         if wanted.checker {
             tables.extend(checkers::tables());
@@ -104,17 +104,17 @@ impl Mib {
             tables.extend(routers_v3::tables());
         }
         tables.arrange_by_key(|table| table.entry());
-        Self { world, tables }
+        Self { data, tables }
     }
 
     /// The value of an object.
     pub(crate) fn get(&self, name: &[u32]) -> Value {
-        table::get(&self.tables, &self.world, name)
+        table::get(&self.tables, &self.data, name)
     }
 
     /// The first object of a range.
     pub(crate) fn next(&self, range: &Range) -> VarBind {
-        table::next(&self.tables, &self.world, range)
+        table::next(&self.tables, &self.data, range)
     }
 }
 

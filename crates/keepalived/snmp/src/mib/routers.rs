@@ -10,19 +10,19 @@ use keepalived_conf::model::vrrp::OwnDevice;
 
 use super::MibData;
 use super::instances::Router;
-use super::show::int;
-use super::table::{Key, Shown};
+use super::table::{Key, ObjectValue};
+use super::values::int;
 
 impl Router<'_> {
     /// The interface index and VRID. A router without an interface is in neither MIB.
     pub(super) fn index(&self) -> Option<Vec<u32>> {
-        let interface = self.world.interface(self.model.interface.as_deref()?)?;
+        let interface = self.data.interface(self.model.interface.as_deref()?)?;
         Some(vec![interface.index?, self.model.vrid.get().into()])
     }
 
     /// `initialize(1), backup(2), master(3)`
-    pub(super) fn rfc_state(&self) -> Shown {
-        int(match self.now.map(|now| now.state) {
+    pub(super) fn rfc_state(&self) -> ObjectValue {
+        int(match self.status.map(|status| status.state) {
             Some(State::Backup) => 2,
             Some(State::Master) => 3,
             _ => 1,
@@ -30,7 +30,7 @@ impl Router<'_> {
     }
 
     /// The MAC address of its virtual IPs.
-    pub(super) fn mac(&self) -> Shown {
+    pub(super) fn mac(&self) -> ObjectValue {
         let vrid = self.model.vrid.get();
         let family = if self.model.family == Family::V4 { 1 } else { 2 };
         let octets = match &self.model.own_device {
@@ -38,7 +38,7 @@ impl Router<'_> {
                 mac.unwrap_or([0, 0, 0x5e, 0, family, vrid]).into()
             }
             _ => {
-                let interface = self.world.interface(self.model.interface.as_deref()?)?;
+                let interface = self.data.interface(self.model.interface.as_deref()?)?;
                 let octets = interface.mac.split(':').map(|octet| u8::from_str_radix(octet, 16));
                 octets.collect::<Result<_, _>>().ok()?
             }
@@ -48,20 +48,20 @@ impl Router<'_> {
 
     /// The source of its adverts.
     pub(super) fn source(&self) -> IpAddr {
-        self.now.and_then(|now| now.source).unwrap_or(self.nowhere())
+        self.status.and_then(|status| status.source).unwrap_or(self.unspecified())
     }
 
     /// The current master: this router or another one.
     pub(super) fn master(&self) -> IpAddr {
-        let Some(now) = self.now else { return self.nowhere() };
-        match (&now.master, now.state) {
+        let Some(status) = self.status else { return self.unspecified() };
+        match (&status.master, status.state) {
             (_, State::Master) => self.source(),
             (Some(master), _) => master.address,
-            _ => self.nowhere(),
+            _ => self.unspecified(),
         }
     }
 
-    fn nowhere(&self) -> IpAddr {
+    fn unspecified(&self) -> IpAddr {
         match self.model.family {
             Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
             Family::V6 => Ipv6Addr::UNSPECIFIED.into(),
@@ -70,20 +70,21 @@ impl Router<'_> {
 
     /// When it left `initialize`; `None` while it is in that state. If the history is too short, the role's start time.
     pub(super) fn active_since(&self) -> Option<Timestamp> {
-        let now = self.now.filter(|now| matches!(now.state, State::Backup | State::Master))?;
+        let status =
+            self.status.filter(|status| matches!(status.state, State::Backup | State::Master))?;
         let inactive = [State::Init, State::Fault].map(State::word);
-        let left = now
+        let left = status
             .history
             .iter()
             .rev()
             .find(|record| record.from.as_deref().is_some_and(|from| inactive.contains(&from)));
-        let started = self.world.failover.as_ref().map(|snapshot| snapshot.node.started);
+        let started = self.data.failover.as_ref().map(|snapshot| snapshot.node.started);
         left.map(|record| record.time).or(started)
     }
 
     /// Its counters.
     pub(super) fn counters(&self) -> Statistics {
-        self.now.map(|now| now.counters).unwrap_or_default()
+        self.status.map(|status| status.counters).unwrap_or_default()
     }
 }
 
@@ -101,7 +102,7 @@ impl MibData {
         {
             let Some(index) = index(&router) else { continue };
             keys.extend(router.model.vips.iter().enumerate().map(|(address, vip)| {
-                let octets = super::show::octets(vip.ip()).into_iter().map(u32::from);
+                let octets = super::values::octets(vip.ip()).into_iter().map(u32::from);
                 Key::new(index.iter().copied().chain(octets).collect::<Vec<_>>(), [at, address, 0])
             }));
         }

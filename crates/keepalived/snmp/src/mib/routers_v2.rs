@@ -6,8 +6,8 @@ use agentx::Value;
 use keepalived_conf::model::vrrp::{Auth, Version};
 
 use super::instances::Router;
-use super::show::{counter, int, truth};
-use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::table::{Column, Key, ObjectValue, Objects, RowPosition, Table, column, objects};
+use super::values::{counter, int, truth};
 use super::{MibData, rfc2787};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 5] {
@@ -29,7 +29,7 @@ pub(super) fn index(router: &Router<'_>) -> Option<Vec<u32>> {
 }
 
 /// An IpAddress.
-pub(super) fn ip_address(ip: IpAddr) -> Shown {
+pub(super) fn ip_address(ip: IpAddr) -> ObjectValue {
     Some(Value::Address(match ip {
         IpAddr::V4(ip) => ip,
         IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
@@ -44,7 +44,7 @@ impl Table for Node {
         // vrrpNodeVersion
         column(1, |_| int(2)),
         // vrrpNotificationCntl
-        column(2, |world| truth(world.model.global.snmp.traps)),
+        column(2, |data| truth(data.model.global.snmp.traps)),
     ];
     type Row<'a> = &'a MibData;
 
@@ -52,8 +52,8 @@ impl Table for Node {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
-        Some(world)
+    fn row(data: &MibData, _: RowPosition) -> Option<&MibData> {
+        Some(data)
     }
 }
 
@@ -88,7 +88,7 @@ impl Table for Operations {
         column(12, |it| truth(it.model.preempt)),
         // vrrpOperVirtualRouterUpTime
         column(13, |it| {
-            let since = it.active_since().map_or(0, |since| it.world.uptime_at(since));
+            let since = it.active_since().map_or(0, |since| it.data.uptime_at(since));
             Some(Value::Ticks(since))
         }),
         // vrrpOperProtocol
@@ -98,12 +98,12 @@ impl Table for Operations {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.routers(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.routers(index)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
-        world.router(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
+        data.router(at)
     }
 }
 
@@ -118,8 +118,8 @@ impl Table for Addresses {
     ];
     type Row<'a> = ();
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.advertised(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.advertised(index)
     }
 
     fn row(_: &MibData, _: RowPosition) -> Option<()> {
@@ -133,9 +133,9 @@ impl Table for Errors {
     const ENTRY: &'static [u32] = &rfc2787![2];
     const COLUMNS: &'static [Column<Self>] = &[
         // vrrpRouterChecksumErrors
-        column(1, |world| counter(world.sum(|it| it.checksum_err))),
+        column(1, |data| counter(data.sum(|it| it.checksum_err))),
         // vrrpRouterVersionErrors
-        column(2, |world| counter(world.sum(|it| it.version_err))),
+        column(2, |data| counter(data.sum(|it| it.version_err))),
         // vrrpRouterVrIdErrors: adverts for other VRIDs are not counted as errors
         column(3, |_| counter(0)),
     ];
@@ -145,8 +145,8 @@ impl Table for Errors {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
-        Some(world)
+    fn row(data: &MibData, _: RowPosition) -> Option<&MibData> {
+        Some(data)
     }
 }
 
@@ -183,11 +183,11 @@ impl Table for Counters {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.routers(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.routers(index)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
-        world.router(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
+        data.router(at)
     }
 }

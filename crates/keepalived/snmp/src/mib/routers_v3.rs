@@ -6,8 +6,8 @@ use keepalived_conf::model::Family;
 
 use super::instances::Router;
 use super::routers::protocol_error;
-use super::show::{address, counter, counter64, gauge, int, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::values::{address, counter, counter64, gauge, int, truth};
 use super::{MibData, rfc6527};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
@@ -49,7 +49,7 @@ impl Table for Operations {
         column(11, |it| truth(it.model.accept)),
         // vrrpv3OperationsUpTime
         column(12, |it| {
-            let now = it.world.uptime.0.micros;
+            let now = it.data.uptime.0.micros;
             let up = it.active_since().map_or(0, |since| now.saturating_sub(since.micros));
             Some(Value::Ticks((up / 10_000) as u32))
         }),
@@ -58,12 +58,12 @@ impl Table for Operations {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.routers(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.routers(index)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
-        world.router(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
+        data.router(at)
     }
 }
 
@@ -78,8 +78,8 @@ impl Table for Addresses {
     ];
     type Row<'a> = ();
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.advertised(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.advertised(index)
     }
 
     fn row(_: &MibData, _: RowPosition) -> Option<()> {
@@ -93,9 +93,9 @@ impl Table for Errors {
     const ENTRY: &'static [u32] = &rfc6527![1, 2];
     const COLUMNS: &'static [Column<Self>] = &[
         // vrrpv3RouterChecksumErrors
-        column(1, |world| counter64(world.sum(|it| it.checksum_err))),
+        column(1, |data| counter64(data.sum(|it| it.checksum_err))),
         // vrrpv3RouterVersionErrors
-        column(2, |world| counter64(world.sum(|it| it.version_err))),
+        column(2, |data| counter64(data.sum(|it| it.version_err))),
         // vrrpv3RouterVrIdErrors: adverts for other VRIDs are not counted as errors
         column(3, |_| counter64(0)),
         // vrrpv3GlobalStatisticsDiscontinuityTime
@@ -107,8 +107,8 @@ impl Table for Errors {
         vec![Key::new([0], [0; 3])]
     }
 
-    fn row(world: &MibData, _: RowPosition) -> Option<&MibData> {
-        Some(world)
+    fn row(data: &MibData, _: RowPosition) -> Option<&MibData> {
+        Some(data)
     }
 }
 
@@ -152,11 +152,11 @@ impl Table for Counters {
     ];
     type Row<'a> = Router<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        world.routers(index)
+    fn keys(data: &MibData) -> Vec<Key> {
+        data.routers(index)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
-        world.router(at)
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Router<'_>> {
+        data.router(at)
     }
 }

@@ -9,11 +9,11 @@ use keepalived_conf::model::balancer::{Host, RealServer, SorryServer};
 use keepalived_conf::model::checker::Timing;
 
 use super::checkers::Virtual;
-use super::show::{
+use super::table::{Column, Key, ObjectValue, RowPosition, Table, column, shown};
+use super::values::{
     address, address_type, command, counter, counter64, forwarding, gauge, high, int, low, micros,
     seconds, text, truth, tunnel_checksum, tunnel_port, tunnel_type,
 };
-use super::table::{Column, Key, RowPosition, Shown, Table, column, shown};
 use super::{Mib, MibData, keepalived};
 
 pub(super) struct Servers;
@@ -29,12 +29,12 @@ pub(super) enum Server<'a> {
 impl<'a> Server<'a> {
     fn address(&self) -> Option<SocketAddr> {
         match self {
-            Self::Sorry(sorry, now) => {
+            Self::Sorry(sorry, status) => {
                 // Unless forwarding is NAT, the port is the service's.
-                let port = now.and_then(|now| now.name.rsplit(':').next()?.parse().ok());
+                let port = status.and_then(|status| status.name.rsplit(':').next()?.parse().ok());
                 Some(SocketAddr::new(sorry.address.ip(), port.unwrap_or(sorry.address.port())))
             }
-            Self::Real(now, _) => now.address,
+            Self::Real(status, _) => status.address,
         }
     }
 
@@ -42,7 +42,7 @@ impl<'a> Server<'a> {
     fn real(&self) -> Option<&'a balancing::RealServer> {
         match self {
             Self::Sorry(..) => None,
-            Self::Real(now, _) => Some(now),
+            Self::Real(status, _) => Some(status),
         }
     }
 
@@ -61,13 +61,13 @@ impl<'a> Server<'a> {
     }
 
     fn counters(&self) -> Counters {
-        self.real().map(|now| now.counters).unwrap_or_default()
+        self.real().map(|status| status.counters).unwrap_or_default()
     }
 
     fn connections(&self) -> Connections {
         match self {
-            Self::Sorry(_, now) => now.map(|now| now.connections).unwrap_or_default(),
-            Self::Real(now, _) => now.connections,
+            Self::Sorry(_, status) => status.map(|status| status.connections).unwrap_or_default(),
+            Self::Real(status, _) => status.connections,
         }
     }
 
@@ -162,7 +162,7 @@ impl Table for Servers {
         // realServerVirtualHost
         column(41, |it| text(it.real()?.virtualhost.as_deref()?)),
         // realServerAlpha
-        column(42, |it| truth(it.real().is_some_and(|now| now.alpha))),
+        column(42, |it| truth(it.real().is_some_and(|status| status.alpha))),
         // realServerRetry
         column(43, |it| gauge(it.timing()?.retry)),
         // realServerDelayBeforeRetry
@@ -172,7 +172,7 @@ impl Table for Servers {
         // realServerDelayLoop
         column(46, |it| gauge(it.real()?.delay_loop as u64)),
         // realServerSmtpAlert
-        column(47, |it| truth(it.real().is_some_and(|now| now.smtp_alert))),
+        column(47, |it| truth(it.real().is_some_and(|status| status.smtp_alert))),
         // realServerDelayBeforeRetryUsec
         column(48, |it| micros(it.timing()?.delay_before_retry)),
         // realServerWarmupUsec
@@ -190,17 +190,17 @@ impl Table for Servers {
     ];
     type Row<'a> = Server<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        let services = 0..world.model.virtual_servers.len();
-        let services = services.filter_map(|at| world.virtual_server(at));
+    fn keys(data: &MibData) -> Vec<Key> {
+        let services = 0..data.model.virtual_servers.len();
+        let services = services.filter_map(|at| data.virtual_server(at));
         Key::of_lists(services.map(|it| {
-            let real = it.now.map_or(0, |now| now.real_servers.len());
+            let real = it.status.map_or(0, |status| status.real_servers.len());
             usize::from(it.model.sorry_server.is_some()) + real
         }))
     }
 
-    fn row(world: &MibData, [service, at, _]: RowPosition) -> Option<Server<'_>> {
-        server(&world.virtual_server(service)?, at)
+    fn row(data: &MibData, [service, at, _]: RowPosition) -> Option<Server<'_>> {
+        server(&data.virtual_server(service)?, at)
     }
 }
 
@@ -208,29 +208,37 @@ impl Table for Servers {
 fn server<'a>(of: &Virtual<'a>, at: usize) -> Option<Server<'a>> {
     let at = match (&of.model.sorry_server, at) {
         (Some(sorry), 0) => {
-            return Some(Server::Sorry(sorry, of.now.and_then(|now| now.sorry_server.as_ref())));
+            return Some(Server::Sorry(
+                sorry,
+                of.status.and_then(|status| status.sorry_server.as_ref()),
+            ));
         }
         (Some(_), at) => at - 1,
         (None, at) => at,
     };
-    let now = of.now?.real_servers.get(at)?;
-    let is_it = |model: &&RealServer| match &model.host {
-        Host::Address(_) => now.found_by.is_none() && model.address() == now.address,
+    let status = of.status?.real_servers.get(at)?;
+    let matches_model = |model: &&RealServer| match &model.host {
+        Host::Address(_) => status.found_by.is_none() && model.address() == status.address,
         Host::Name(name) => {
-            let found_by = now.found_by.as_deref().unwrap_or_default();
+            let found_by = status.found_by.as_deref().unwrap_or_default();
             found_by
                 .strip_prefix(&**name)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
         }
     };
     let configured = &of.model.real_servers;
-    let model = configured.get(at).filter(is_it).or_else(|| configured.iter().find(is_it));
-    Some(Server::Real(now, model))
+    let model =
+        configured.get(at).filter(matches_model).or_else(|| configured.iter().find(matches_model));
+    Some(Server::Real(status, model))
 }
 
 /// Objects of a real server without their index.
-pub(super) fn objects_of(of: &Virtual<'_>, name: &str, ids: &[u32]) -> Option<Vec<(Oid, Shown)>> {
-    let at = of.now?.real_servers.iter().position(|server| server.name == name)?;
+pub(super) fn objects_of(
+    of: &Virtual<'_>,
+    name: &str,
+    ids: &[u32],
+) -> Option<Vec<(Oid, ObjectValue)>> {
+    let at = of.status?.real_servers.iter().position(|server| server.name == name)?;
     let row = server(of, at + usize::from(of.model.sorry_server.is_some()))?;
     let object = |id: &u32| (Oid::from(Servers::ENTRY).with(&[*id]), shown::<Servers>(&row, *id));
     Some(ids.iter().map(object).collect())
@@ -248,9 +256,9 @@ impl Mib {
         name: &[u32],
     ) -> Option<(&balancing::VirtualServer, &balancing::RealServer)> {
         let [WEIGHT, service, server_at] = name.strip_prefix(Servers::ENTRY)? else { return None };
-        let place = |number: &u32| (*number as usize).checked_sub(1);
-        let service = self.world.virtual_server(place(service)?)?;
-        let Server::Real(server, _) = server(&service, place(server_at)?)? else { return None };
-        Some((service.now?, server))
+        let to_index = |number: &u32| (*number as usize).checked_sub(1);
+        let service = self.data.virtual_server(to_index(service)?)?;
+        let Server::Real(server, _) = server(&service, to_index(server_at)?)? else { return None };
+        Some((service.status?, server))
     }
 }

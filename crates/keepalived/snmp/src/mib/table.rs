@@ -19,10 +19,10 @@ pub(super) trait Table: 'static {
     type Row<'a>;
 
     /// The keys of the existing rows.
-    fn keys(world: &MibData) -> Vec<Key>;
+    fn keys(data: &MibData) -> Vec<Key>;
 
     /// The row at a position.
-    fn row(world: &MibData, place: RowPosition) -> Option<Self::Row<'_>>;
+    fn row(data: &MibData, position: RowPosition) -> Option<Self::Row<'_>>;
 }
 
 /// The location of a row's data: list indexes, whose meaning depends on the table.
@@ -32,12 +32,12 @@ pub(super) type RowPosition = [usize; 3];
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     index: Vec<u32>,
-    place: RowPosition,
+    position: RowPosition,
 }
 
 impl Key {
-    pub(super) fn new(index: impl Into<Vec<u32>>, place: RowPosition) -> Self {
-        Self { index: index.into(), place }
+    pub(super) fn new(index: impl Into<Vec<u32>>, position: RowPosition) -> Self {
+        Self { index: index.into(), position }
     }
 
     /// The rows of a list, numbered from 1.
@@ -55,24 +55,24 @@ impl Key {
 }
 
 /// An object's value; `None` if it does not exist for this row.
-pub(super) type Shown = Option<Value>;
+pub(super) type ObjectValue = Option<Value>;
 
 pub(super) struct Column<T: Table + ?Sized> {
     /// The column's sub-identifier.
     id: u32,
-    show: for<'a> fn(&T::Row<'a>) -> Shown,
+    show: for<'a> fn(&T::Row<'a>) -> ObjectValue,
 }
 
 /// A column by its number; the comment beside it has its name in the MIB.
 pub(super) const fn column<T: Table + ?Sized>(
     id: u32,
-    show: for<'a> fn(&T::Row<'a>) -> Shown,
+    show: for<'a> fn(&T::Row<'a>) -> ObjectValue,
 ) -> Column<T> {
     Column { id, show }
 }
 
 /// The value of a column in a row.
-pub(super) fn shown<T: Table>(row: &T::Row<'_>, id: u32) -> Shown {
+pub(super) fn shown<T: Table>(row: &T::Row<'_>, id: u32) -> ObjectValue {
     let column = T::COLUMNS.iter().find(|column| column.id == id)?;
     (column.show)(row)
 }
@@ -89,10 +89,10 @@ pub(super) trait Objects {
     fn entry(&self) -> &'static [u32];
 
     /// The value of an object of this table.
-    fn get(&self, world: &MibData, name: &[u32]) -> Value;
+    fn get(&self, data: &MibData, name: &[u32]) -> Value;
 
     /// The first object after a name, or of that name if it is `included`.
-    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
+    fn next(&self, data: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
 }
 
 /// A table whose rows are computed on first use.
@@ -101,9 +101,9 @@ pub(super) fn objects<T: Table>() -> Box<dyn Objects> {
 }
 
 impl<T: Table> Rows<T> {
-    fn keys(&self, world: &MibData) -> &[Key] {
+    fn keys(&self, data: &MibData) -> &[Key] {
         self.keys.get_or_init(|| {
-            let mut keys = T::keys(world);
+            let mut keys = T::keys(data);
             keys.sort_unstable();
             // Of two rows with the same index, the second could not be requested.
             keys.dedup_by(|second, first| second.index == first.index);
@@ -117,26 +117,26 @@ impl<T: Table> Objects for Rows<T> {
         T::ENTRY
     }
 
-    fn get(&self, world: &MibData, name: &[u32]) -> Value {
+    fn get(&self, data: &MibData, name: &[u32]) -> Value {
         let Some([id, index @ ..]) = name.strip_prefix(T::ENTRY) else {
             return Value::NoSuchObject;
         };
         let Some(column) = T::COLUMNS.iter().find(|column| column.id == *id) else {
             return Value::NoSuchObject;
         };
-        let keys = self.keys(world);
+        let keys = self.keys(data);
         let found = keys.binary_search_by(|key| key.index[..].cmp(index)).ok();
-        let row = found.and_then(|at| T::row(world, keys[at].place));
+        let row = found.and_then(|at| T::row(data, keys[at].position));
         row.and_then(|row| (column.show)(&row)).unwrap_or(Value::NoSuchInstance)
     }
 
-    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind> {
+    fn next(&self, data: &MibData, name: &[u32], included: bool) -> Option<VarBind> {
         let rest = match name.strip_prefix(T::ENTRY) {
             Some(rest) => rest,
             None if name < T::ENTRY => &[],
             None => return None,
         };
-        let keys = self.keys(world);
+        let keys = self.keys(data);
         let is_before = |key: &Key, index: &[u32]| match included {
             true => key.index[..] < *index,
             false => key.index[..] <= *index,
@@ -150,7 +150,7 @@ impl<T: Table> Objects for Rows<T> {
                 _ => 0,
             };
             keys[first..].iter().find_map(|key| {
-                let value = (column.show)(&T::row(world, key.place)?)?;
+                let value = (column.show)(&T::row(data, key.position)?)?;
                 let name = [T::ENTRY, &[column.id], &key.index].concat();
                 Some(VarBind { name: Oid::from(name), value })
             })
@@ -159,10 +159,10 @@ impl<T: Table> Objects for Rows<T> {
 }
 
 /// The value of an object.
-pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) -> Value {
+pub(super) fn get(tables: &[Box<dyn Objects>], data: &MibData, name: &[u32]) -> Value {
     let mut value = Value::NoSuchObject;
     for table in tables {
-        match table.get(world, name) {
+        match table.get(data, name) {
             Value::NoSuchObject => {}
             Value::NoSuchInstance => value = Value::NoSuchInstance,
             found => return found,
@@ -173,13 +173,13 @@ pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) ->
 
 /// The first object of a range, in tables that are ordered by their entries. The scalar objects of a group may come
 /// before and after a table.
-pub(super) fn next(tables: &[Box<dyn Objects>], world: &MibData, range: &Range) -> VarBind {
+pub(super) fn next(tables: &[Box<dyn Objects>], data: &MibData, range: &Range) -> VarBind {
     let mut first: Option<VarBind> = None;
     for table in tables {
         if first.as_ref().is_some_and(|first| first.name[..] < *table.entry()) {
             break;
         }
-        let found = table.next(world, &range.start, range.included);
+        let found = table.next(data, &range.start, range.included);
         first = match (first, found) {
             (Some(first), Some(found)) if found.name > first.name => Some(first),
             (first, found) => found.or(first),

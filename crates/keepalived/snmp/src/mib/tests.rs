@@ -91,7 +91,7 @@ fn mib() -> Mib {
 }
 
 #[test]
-fn a_walk_meets_every_object_once_and_in_order() {
+fn walk_returns_every_object_once_and_in_order() {
     let mib = mib();
     let mut range = Range { start: Oid::from([1, 3]), included: true, end: Oid::default() };
     let mut walked: Vec<VarBind> = Vec::new();
@@ -103,7 +103,7 @@ fn a_walk_meets_every_object_once_and_in_order() {
         }
         assert!(walked.last().is_none_or(|last| last.name < next.name), "{next:?}");
         assert_eq!(mib.get(&next.name), next.value);
-        assert!(subtrees(&mib.world.model.global.snmp).iter().any(|it| next.name.starts_with(it)));
+        assert!(subtrees(&mib.data.model.global.snmp).iter().any(|it| next.name.starts_with(it)));
         (range.start, range.included) = (next.name.clone(), false);
         walked.push(next);
     }
@@ -119,7 +119,7 @@ fn a_walk_meets_every_object_once_and_in_order() {
 }
 
 #[test]
-fn ranges_end_and_missing_objects_say_why() {
+fn range_ends_and_missing_objects_return_the_right_exceptions() {
     let mib = mib();
     let start = Oid::from(keepalived![2, 3, 1, 2, 1]);
     let included = Range { start: start.clone(), included: true, end: Oid::default() };
@@ -147,7 +147,7 @@ fn event(subject: &str, kind: &str, from: &str, to: &str) -> Record {
 
 /// Both are up again when the traps are created.
 #[test]
-fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
+fn server_traps_report_the_state_of_the_event_for_both_mark_families() {
     let marked = |name: &str, ip_version, server: &str| VirtualServer {
         name: name.to_owned(),
         state: Health::Up,
@@ -163,7 +163,7 @@ fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
     let virtual_servers =
         vec![marked("FWM 5", 4, "192.0.2.1:80"), marked("FWM 5 IPv6", 6, "[2001:db8::1]:80")];
     let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
-    let mib = Mib::new(MibData { balancing, ..mib().world });
+    let mib = Mib::new(MibData { balancing, ..mib().data });
     for (subject, kind, status, count) in [
         ("[2001:db8::1]:80 of FWM 5 IPv6", "server-down", keepalived![3, 4, 1, 6], 10),
         ("FWM 5", "quorum-lost", keepalived![3, 3, 1, 23], 8),
@@ -176,10 +176,10 @@ fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
 }
 
 #[test]
-fn traps_are_keepalived_s() {
+fn traps_match_keepalived() {
     let mib = mib();
     let event = event("A", "transition", "BACKUP", "MASTER");
-    let traps = Transitions::default().traps(&event, &mib.world.model);
+    let traps = Transitions::default().traps(&event, &mib.data.model);
     let [trap, of_group] = &traps[..] else { panic!("{traps:?}") };
     assert_eq!(of_group.name, Oid::from(keepalived![2, 10, 0, 1]));
     assert_eq!(trap.name, Oid::from(keepalived![2, 10, 0, 2]));
@@ -190,11 +190,11 @@ fn traps_are_keepalived_s() {
     let [old, new] = &mib.traps(&event)[..] else { panic!() };
     assert_eq!(old.values, [VarBind { name: rfc2787![1, 3, 1, 7, 3, 51].into(), value: master }]);
     assert_eq!(new.name, Oid::from(rfc6527![0, 1]));
-    assert_eq!(mib.farewell()[0].values[1].value, Value::Integer(5));
+    assert_eq!(mib.shutdown_traps()[0].values[1].value, Value::Integer(5));
 }
 
 #[test]
-fn a_group_that_is_put_back_has_its_trap_again() {
+fn restored_group_sends_its_trap_again() {
     let (whole, mut without_group, mut without_traps) = (model(), model(), model());
     without_group.sync_groups.clear();
     without_traps.global.snmp.traps = false;
@@ -209,7 +209,7 @@ fn a_group_that_is_put_back_has_its_trap_again() {
 }
 
 #[test]
-fn a_group_whose_failed_member_has_left_tells_its_next_fault() {
+fn group_reports_its_next_fault_after_a_failed_member_left() {
     let (mut before, after) = (model(), model());
     before.sync_groups[0].members.push("B".into());
     let fault = |name| event(name, "transition", "BACKUP", "FAULT");

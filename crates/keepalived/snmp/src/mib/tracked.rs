@@ -3,8 +3,8 @@
 
 use keepalived_conf::model::Tracked;
 
-use super::show::{int, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::values::{int, text, truth};
 use super::{MibData, keepalived};
 
 /// Defines tables. Each line has the type name, table number, first column, list of owners and list of tracked objects.
@@ -28,12 +28,12 @@ macro_rules! tracked {
             ];
             type Row<'a> = &'a Tracked;
 
-            fn keys(world: &MibData) -> Vec<Key> {
-                Key::of_lists(world.model.$owners.iter().map(|it| it.tracks.$list.len()))
+            fn keys(data: &MibData) -> Vec<Key> {
+                Key::of_lists(data.model.$owners.iter().map(|it| it.tracks.$list.len()))
             }
 
-            fn row(world: &MibData, [owner, at, _]: RowPosition) -> Option<&Tracked> {
-                world.model.$owners.get(owner)?.tracks.$list.get(at)
+            fn row(data: &MibData, [owner, at, _]: RowPosition) -> Option<&Tracked> {
+                data.model.$owners.get(owner)?.tracks.$list.get(at)
             }
         })*
     };

@@ -5,8 +5,8 @@ use control::snapshot::Tracker;
 use keepalived_conf::model::track::ParamMatch;
 use keepalived_conf::model::{BfdInstance, TrackFile, TrackProcess, TrackScript, Tracked, Tracks};
 
-use super::show::{command, gauge, int, micros, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::values::{command, gauge, int, micros, text, truth};
 use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
@@ -15,14 +15,14 @@ pub(super) fn tables() -> [Box<dyn Objects>; 4] {
 
 /// Rows for the objects that are tracked.
 fn tracked<'a>(
-    world: &MibData,
+    data: &MibData,
     names: impl Iterator<Item = &'a str>,
     list: fn(&Tracks) -> &[Tracked],
 ) -> Vec<Key> {
     let is_tracked =
-        |name: &str| world.model.tracks().flat_map(list).any(|tracked| tracked.name == *name);
-    let places = names.enumerate().filter(|(_, name)| is_tracked(name));
-    places.zip(1..).map(|((place, _), number)| Key::new([number], [place, 0, 0])).collect()
+        |name: &str| data.model.tracks().flat_map(list).any(|tracked| tracked.name == *name);
+    let indexes = names.enumerate().filter(|(_, name)| is_tracked(name));
+    indexes.zip(1..).map(|((index, _), number)| Key::new([number], [index, 0, 0])).collect()
 }
 
 impl MibData {
@@ -46,7 +46,7 @@ impl Table for Scripts {
         // vrrpScriptWeight
         column(5, |(script, _)| int(script.weight.value)),
         // vrrpScriptResult
-        column(6, |(script, now)| match now.map(|now| now.state.as_str()) {
+        column(6, |(script, status)| match status.map(|status| status.state.as_str()) {
             Some("up") => int(3),
             Some("down") => int(2),
             _ if script.init_fail => int(5),
@@ -61,13 +61,13 @@ impl Table for Scripts {
     ];
     type Row<'a> = (&'a TrackScript, Option<&'a Tracker>);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        tracked(world, world.model.scripts.iter().map(|it| &*it.name), |tracks| &tracks.scripts)
+    fn keys(data: &MibData) -> Vec<Key> {
+        tracked(data, data.model.scripts.iter().map(|it| &*it.name), |tracks| &tracks.scripts)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
-        let script = world.model.scripts.get(at)?;
-        Some((script, world.tracker("script", &script.name)))
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
+        let script = data.model.scripts.get(at)?;
+        Some((script, data.tracker("script", &script.name)))
     }
 }
 
@@ -81,7 +81,9 @@ impl Table for Files {
         // vrrpFilePath
         column(3, |(file, _)| text(&file.path.to_string_lossy())),
         // vrrpFileResult
-        column(4, |(_, now)| int(now.and_then(|now| now.state.parse::<i32>().ok()).unwrap_or(0))),
+        column(4, |(_, status)| {
+            int(status.and_then(|status| status.state.parse::<i32>().ok()).unwrap_or(0))
+        }),
         // vrrpFileWeight
         column(5, |(file, _)| int(file.weight.value)),
         // vrrpFileWgtRev
@@ -89,13 +91,13 @@ impl Table for Files {
     ];
     type Row<'a> = (&'a TrackFile, Option<&'a Tracker>);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        tracked(world, world.model.track_files.iter().map(|it| &*it.name), |tracks| &tracks.files)
+    fn keys(data: &MibData) -> Vec<Key> {
+        tracked(data, data.model.track_files.iter().map(|it| &*it.name), |tracks| &tracks.files)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
-        let file = world.model.track_files.get(at)?;
-        Some((file, world.tracker("file", &file.name)))
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
+        let file = data.model.track_files.get(at)?;
+        Some((file, data.tracker("file", &file.name)))
     }
 }
 
@@ -107,7 +109,7 @@ impl Table for Sessions {
         // vrrpBfdName
         column(2, |(session, _)| text(&session.name)),
         // vrrpBfdResult
-        column(3, |(_, now)| int(i32::from(now.is_some_and(|now| now.state == "up")))),
+        column(3, |(_, status)| int(i32::from(status.is_some_and(|status| status.state == "up")))),
         // vrrpBfdWeight
         column(4, |(session, _)| int(session.weight.value)),
         // vrrpBfdWgtRev
@@ -115,13 +117,13 @@ impl Table for Sessions {
     ];
     type Row<'a> = (&'a BfdInstance, Option<&'a Tracker>);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        tracked(world, world.model.bfd_instances.iter().map(|it| &*it.name), |tracks| &tracks.bfds)
+    fn keys(data: &MibData) -> Vec<Key> {
+        tracked(data, data.model.bfd_instances.iter().map(|it| &*it.name), |tracks| &tracks.bfds)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
-        let session = world.model.bfd_instances.get(at)?;
-        Some((session, world.tracker("bfd", &session.name)))
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
+        let session = data.model.bfd_instances.get(at)?;
+        Some((session, data.tracker("bfd", &session.name)))
     }
 }
 
@@ -158,22 +160,23 @@ impl Table for Processes {
         // vrrpProcessFullCommand
         column(12, |(process, _)| truth(process.full_command)),
         // vrrpProcessCurProc: the first word of the detail
-        column(13, |(_, now)| {
-            let count = now.and_then(|now| now.detail.split(' ').next()?.parse::<i32>().ok());
+        column(13, |(_, status)| {
+            let count =
+                status.and_then(|status| status.detail.split(' ').next()?.parse::<i32>().ok());
             int(count.unwrap_or(0))
         }),
         // vrrpProcessResult
-        column(14, |(_, now)| truth(now.is_some_and(|now| now.state == "up"))),
+        column(14, |(_, status)| truth(status.is_some_and(|status| status.state == "up"))),
     ];
     type Row<'a> = (&'a TrackProcess, Option<&'a Tracker>);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        let names = world.model.track_processes.iter().map(|it| &*it.name);
-        tracked(world, names, |tracks| &tracks.processes)
+    fn keys(data: &MibData) -> Vec<Key> {
+        let names = data.model.track_processes.iter().map(|it| &*it.name);
+        tracked(data, names, |tracks| &tracks.processes)
     }
 
-    fn row(world: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
-        let process = world.model.track_processes.get(at)?;
-        Some((process, world.tracker("process", &process.name)))
+    fn row(data: &MibData, [at, ..]: RowPosition) -> Option<Self::Row<'_>> {
+        let process = data.model.track_processes.get(at)?;
+        Some((process, data.tracker("process", &process.name)))
     }
 }

@@ -10,8 +10,8 @@ use keepalived_conf::model::{Model, Name};
 
 use super::instances::{Router, initial_state, number};
 use super::routers::{auth_error, protocol_error};
-use super::show::{int, text};
-use super::table::Shown;
+use super::table::ObjectValue;
+use super::values::{int, text};
 use super::{Mib, checkers, keepalived, rfc2787, rfc6527, routers_v2, routers_v3};
 
 /// A notification: its name and its objects.
@@ -25,7 +25,7 @@ impl Trap {
     /// Objects without a value are left out.
     pub(super) fn new(
         name: impl Into<Oid>,
-        values: impl IntoIterator<Item = (Oid, Shown)>,
+        values: impl IntoIterator<Item = (Oid, ObjectValue)>,
     ) -> Self {
         let values =
             values.into_iter().filter_map(|(name, value)| Some(VarBind { name, value: value? }));
@@ -58,7 +58,7 @@ impl Transitions {
         };
         let states = [State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to);
-        // The shutdown is reported by [`Mib::farewell`] instead.
+        // The shutdown is reported by [`Mib::shutdown_traps`] instead.
         let (Some(state), "transition") = (state, event.kind.as_str()) else { return Vec::new() };
         self.states.insert(name.to_owned(), state);
         let instance = instance_changed(model, name, number(Some(state)));
@@ -124,7 +124,7 @@ fn group_changed(model: &Model, name: &str, state: i32) -> Trap {
 }
 
 /// Whether [`Mib::traps`] has traps for an event.
-pub(crate) fn needs_facts(event: &Record, model: &Model) -> bool {
+pub(crate) fn needs_snapshot(event: &Record, model: &Model) -> bool {
     let wanted = &model.global.snmp;
     match event.kind.as_str() {
         "transition" => (wanted.rfc_v2 || wanted.rfc_v3) && event.to.as_deref() == Some(MASTER),
@@ -138,8 +138,8 @@ const MASTER: &str = State::Master.word();
 
 impl Mib {
     /// The shutdown trap of each virtual router, sync group and virtual server.
-    pub(crate) fn farewell(&self) -> Vec<Trap> {
-        let model = &self.world.model;
+    pub(crate) fn shutdown_traps(&self) -> Vec<Trap> {
+        let model = &self.data.model;
         let mut traps = Vec::new();
         if model.global.snmp.vrrp {
             traps.extend(
@@ -150,7 +150,7 @@ impl Mib {
             );
         }
         if model.global.snmp.checker {
-            traps.extend(checkers::farewell(&self.world));
+            traps.extend(checkers::shutdown_traps(&self.data));
         }
         traps
     }
@@ -158,24 +158,24 @@ impl Mib {
     /// The traps for an event, with values from a snapshot taken after it.
     pub(crate) fn traps(&self, event: &Record) -> Vec<Trap> {
         let Some(subject) = event.subject.as_deref() else { return Vec::new() };
-        if !needs_facts(event, &self.world.model) {
+        if !needs_snapshot(event, &self.data.model) {
             return Vec::new();
         }
         if !matches!(event.kind.as_str(), "transition" | "rejected") {
-            return checkers::trap(&self.world, event).into_iter().collect();
+            return checkers::trap(&self.data, event).into_iter().collect();
         }
-        let at = self.world.model.vrrp.iter().position(|it| it.name == *subject);
-        let Some(router) = at.and_then(|at| self.world.router(at)) else { return Vec::new() };
+        let at = self.data.model.vrrp.iter().position(|it| it.name == *subject);
+        let Some(router) = at.and_then(|at| self.data.router(at)) else { return Vec::new() };
         let traps = match event.kind.as_str() {
             "transition" => self.new_master(&router),
-            _ => self.wrong_advert(&router),
+            _ => self.rejected_advert(&router),
         };
         traps.into_iter().flatten().collect()
     }
 
     /// `vrrpTrapNewMaster`, `vrrpv3NewMaster`
     fn new_master(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
-        let wanted = &self.world.model.global.snmp;
+        let wanted = &self.data.model.global.snmp;
         let old = routers_v2::index(router).filter(|_| wanted.rfc_v2).map(|index| {
             let objects = [Oid::from(rfc2787![1, 3, 1, 7]).with(&index)];
             self.trap(rfc2787![0, 1], objects)
@@ -188,11 +188,11 @@ impl Mib {
     }
 
     /// `vrrpTrapAuthFailure`, `vrrpv3ProtoError`
-    fn wrong_advert(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
-        let wanted = &self.world.model.global.snmp;
+    fn rejected_advert(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
+        let wanted = &self.data.model.global.snmp;
         let error = router.counters().last_error;
-        let last = router.now.and_then(|now| {
-            now.rejected.iter().min_by(|one, other| one.heard_ago.total_cmp(&other.heard_ago))
+        let last = router.status.and_then(|status| {
+            status.rejected.iter().min_by(|one, other| one.heard_ago.total_cmp(&other.heard_ago))
         });
         let old = routers_v2::index(router).filter(|_| wanted.rfc_v2).and_then(|index| {
             let source = routers_v2::ip_address(last?.address);
@@ -202,8 +202,8 @@ impl Mib {
             ];
             Some(Trap::new(rfc2787![0, 2], values))
         });
-        let is_one = wanted.rfc_v3 && protocol_error(error) != 0;
-        let new = routers_v3::index(router).filter(|_| is_one).map(|index| {
+        let is_protocol_error = wanted.rfc_v3 && protocol_error(error) != 0;
+        let new = routers_v3::index(router).filter(|_| is_protocol_error).map(|index| {
             self.trap(rfc6527![0, 2], [Oid::from(rfc6527![1, 2, 5, 1, 6]).with(&index)])
         });
         [old, new]

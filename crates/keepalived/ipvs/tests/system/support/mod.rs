@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use control::Balancing;
-use control::api::{Reply, Request as Ask, ServerRequest};
+use control::api::{Reply, Request as ApiRequest, ServerRequest};
 use control::server_commands::{Command, NodeServers, Verb};
 use control::supervisor::{FromRole, Launch, Options, ToRole};
 use netlink::KernelError;
@@ -60,7 +60,7 @@ impl IpvsKernel for Shared {
 }
 
 /// The initial conditions of a role under test.
-pub(crate) struct Scene {
+pub(crate) struct Setup {
     pub(crate) text: String,
     pub(crate) kernel: Shared,
     /// Whether the kernel has IPVS.
@@ -75,7 +75,7 @@ pub(crate) struct Scene {
     pub(crate) names: Option<Box<dyn FnOnce() -> Source + Send>>,
 }
 
-impl Scene {
+impl Setup {
     pub(crate) fn new(text: &str) -> Self {
         Self {
             text: text.to_owned(),
@@ -101,10 +101,10 @@ impl Scene {
     }
 
     /// Starts the role and waits until it works.
-    pub(crate) fn start(self) -> Stage {
-        let stage = self.launch();
-        stage.await_word(&FromRole::Ready);
-        stage
+    pub(crate) fn start(self) -> RunningRole {
+        let balancer = self.launch();
+        balancer.await_message(&FromRole::Ready);
+        balancer
     }
 
     /// Runs the role that cleans up after a killed one.
@@ -112,7 +112,7 @@ impl Scene {
         Self { release: true, ..self }.launch().orphan()
     }
 
-    fn launch(self) -> Stage {
+    fn launch(self) -> RunningRole {
         let (ours, theirs) = Channel::pair().unwrap();
         let store = self.path("store");
         let mut file = OpenOptions::new();
@@ -131,11 +131,11 @@ impl Scene {
             ..Launch::default()
         };
         let configuration = passed(&self.text);
-        let (kernel, there) = (self.kernel.clone(), Arc::clone(&self.ipvs));
+        let (kernel, has_ipvs) = (self.kernel.clone(), Arc::clone(&self.ipvs));
         let (needed, loads) = (self.loads_needed, AtomicU32::new(0));
         let is_loaded = move |load: bool| {
             loads.fetch_add(u32::from(load), Ordering::SeqCst);
-            there.load(Ordering::SeqCst) && loads.load(Ordering::SeqCst) >= needed
+            has_ipvs.load(Ordering::SeqCst) && loads.load(Ordering::SeqCst) >= needed
         };
         let opener: Opener = Arc::new(move |load| match is_loaded(load) {
             true => Ok(Box::new(kernel.clone()) as BoxedIpvs),
@@ -151,7 +151,7 @@ impl Scene {
             let inherited = Inherited { launch, configuration, channel: theirs, store };
             run_with(replacements, inherited).unwrap();
         });
-        Stage {
+        RunningRole {
             kernel: self.kernel,
             ipvs: self.ipvs,
             directory: self.directory,
@@ -171,7 +171,7 @@ pub(crate) enum ServerCommand {
 }
 
 /// A running role.
-pub(crate) struct Stage {
+pub(crate) struct RunningRole {
     pub(crate) kernel: Shared,
     pub(crate) ipvs: Arc<AtomicBool>,
     pub(crate) directory: Arc<tempfile::TempDir>,
@@ -190,30 +190,30 @@ pub(crate) fn passed(text: &str) -> File {
 }
 
 /// Polls until `condition` returns a value.
-pub(crate) fn eventually<T>(what: &str, mut check_drift: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+pub(crate) fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let started = Instant::now();
     loop {
-        if let Some(found) = check_drift() {
+        if let Some(found) = condition() {
             return found;
         }
-        assert!(begun.elapsed() < TEST_TIMEOUT, "not in time: {what}");
+        assert!(started.elapsed() < TEST_TIMEOUT, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-impl Stage {
+impl RunningRole {
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub(crate) fn order(&self, order: &ToRole, file: Option<&File>) {
+    pub(crate) fn send(&self, message: &ToRole, file: Option<&File>) {
         use std::os::fd::AsFd as _;
-        let bytes = serde_json::to_vec(order).unwrap();
+        let bytes = serde_json::to_vec(message).unwrap();
         let files: Vec<_> = file.iter().map(|file| file.as_fd()).collect();
         self.channel.as_ref().unwrap().send(&bytes, &files).unwrap();
     }
 
-    pub(crate) fn await_word(&self, wanted: &FromRole) {
+    pub(crate) fn await_message(&self, wanted: &FromRole) {
         let channel = self.channel.as_ref().unwrap();
         eventually(&format!("{wanted:?}"), || match channel.receive().unwrap() {
             Incoming::Message { bytes, .. } => {
@@ -225,11 +225,11 @@ impl Stage {
     }
 
     pub(crate) fn reload(&self, text: &str, generation: u64) {
-        self.order(&ToRole::Reload { generation }, Some(&passed(text)));
-        self.await_word(&FromRole::Reloaded { generation });
+        self.send(&ToRole::Reload { generation }, Some(&passed(text)));
+        self.await_message(&FromRole::Reloaded { generation });
     }
 
-    pub(crate) fn ask(&self, request: &impl control::api::ApiRequest) -> Reply {
+    pub(crate) fn request(&self, request: &impl control::api::ApiRequest) -> Reply {
         use std::os::fd::AsFd as _;
         let (mut stream, theirs) = UnixStream::pair().unwrap();
         let client = serde_json::to_vec(&ToRole::Client).unwrap();
@@ -239,21 +239,21 @@ impl Stage {
         let mut line = serde_json::to_string(request).unwrap();
         line.push('\n');
         stream.write_all(line.as_bytes()).unwrap();
-        let mut answer = String::new();
-        BufReader::new(stream).read_line(&mut answer).unwrap();
-        serde_json::from_str(&answer).unwrap()
+        let mut reply = String::new();
+        BufReader::new(stream).read_line(&mut reply).unwrap();
+        serde_json::from_str(&reply).unwrap()
     }
 
     pub(crate) fn status(&self) -> Balancing {
-        match self.ask(&Ask::Status) {
+        match self.request(&ApiRequest::Status) {
             Reply::Balancing(status) => *status,
             other => panic!("{other:?}"),
         }
     }
 
     /// The messages of all stored records of a kind.
-    pub(crate) fn told(&self, kind: &str) -> Vec<String> {
-        let Reply::Records(records) = self.ask(&Ask::History { subject: None }) else {
+    pub(crate) fn messages(&self, kind: &str) -> Vec<String> {
+        let Reply::Records(records) = self.request(&ApiRequest::History { subject: None }) else {
             panic!("no records")
         };
         records.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
@@ -262,21 +262,21 @@ impl Stage {
     /// Runs a command with `--force`, as the console does.
     pub(crate) fn server(
         &self,
-        order: ServerCommand,
+        command: ServerCommand,
         virtual_server: &str,
         real_server: &str,
     ) -> Reply {
-        self.command(order, virtual_server, real_server, true)
+        self.command(command, virtual_server, real_server, true)
     }
 
     pub(crate) fn command(
         &self,
-        order: ServerCommand,
+        command: ServerCommand,
         virtual_server: &str,
         real_server: &str,
         force: bool,
     ) -> Reply {
-        let (verb, weight, deadline_ms) = match order {
+        let (verb, weight, deadline_ms) = match command {
             ServerCommand::Weight { weight } => (Verb::Weight, weight, None),
             ServerCommand::Drain { deadline_ms } => (Verb::Drain, None, deadline_ms),
             ServerCommand::Disable => (Verb::Disable, None, None),
@@ -294,7 +294,7 @@ impl Stage {
         let intent = overrides::plan::Intent::new(verb, &command).unwrap();
         let states =
             ServerRequest::States { target: Some(intent.target.clone()), connections: false };
-        let Reply::Servers(servers) = self.ask(&states) else { panic!("no servers") };
+        let Reply::Servers(servers) = self.request(&states) else { panic!("no servers") };
         let store = overrides::Store::new(self.path("overrides.json"), self.path("api.sock"));
         let nodes = [NodeServers { name: "lb1".into(), servers, ..NodeServers::default() }];
         let plan = match intent.plan(&nodes, &store.read().unwrap(), "root", overrides::now()) {
@@ -302,7 +302,7 @@ impl Stage {
             Err(refusal) => return Reply::Error(refusal.to_string()),
         };
         store.add(&plan.records).unwrap();
-        match self.ask(&ServerRequest::Overrides) {
+        match self.request(&ServerRequest::Overrides) {
             Reply::Done(notes) => Reply::Done(plan.message + &notes),
             other => other,
         }
@@ -320,10 +320,10 @@ impl Stage {
         let mut wanted: Vec<_> = wanted.iter().map(|(at, weight)| (*at, *weight)).collect();
         wanted.sort_unstable();
         let wanted: Vec<_> = wanted.iter().map(|(at, weight)| (at.to_string(), *weight)).collect();
-        let begun = Instant::now();
+        let started = Instant::now();
         while self.table(service).as_ref() != Some(&wanted) {
             assert!(
-                begun.elapsed() < TEST_TIMEOUT,
+                started.elapsed() < TEST_TIMEOUT,
                 "{service}: wanted {wanted:?}, there is {:?}\n{:#?}",
                 self.table(service),
                 self.status().virtual_servers
@@ -333,13 +333,13 @@ impl Stage {
     }
 
     /// Changes the table as another program would.
-    pub(crate) fn somebody(&self, request: Request) {
+    pub(crate) fn change_externally(&self, request: Request) {
         assert_eq!(self.kernel.lock().apply(&[request]), [Ok(())]);
     }
 
     /// Stops the role and returns the kernel.
     pub(crate) fn stop(mut self) -> Shared {
-        self.order(&ToRole::Stop, None);
+        self.send(&ToRole::Stop, None);
         self.thread.take().unwrap().join().unwrap();
         self.kernel.clone()
     }
@@ -352,7 +352,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for RunningRole {
     fn drop(&mut self) {
         // Closing the channel stops the role, even when a test fails.
         self.channel = None;

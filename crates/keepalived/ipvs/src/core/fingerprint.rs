@@ -18,7 +18,7 @@ impl CheckPlan {
     }
 
     /// Whether a running check with this plan can continue with the other plan.
-    pub(super) fn runs_as(&self, other: &Self) -> bool {
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let Checker { kind, schedule, log_all_failures, block: _ } = &self.checker;
         let theirs = &other.checker;
         *kind == theirs.kind
@@ -27,9 +27,9 @@ impl CheckPlan {
             && self.script == other.script
     }
 
-    /// Like [`Self::question`], but ignores the changes across which Keepalived keeps a result at a reload: explicit
+    /// Like [`Self::fingerprint`], but ignores the changes across which Keepalived keeps a result at a reload: explicit
     /// defaults, the `virtualhost` of its `block`, `enable_sni` and `payload`.
-    pub(super) fn rough_question(&self, block: &RsPlan, server: SocketAddr) -> u64 {
+    pub(super) fn loose_fingerprint(&self, block: &RsPlan, server: SocketAddr) -> u64 {
         let mut kind = self.checker.kind.clone();
         kind.targets().iter_mut().for_each(|target| target.complete(server));
         match &mut kind {
@@ -49,13 +49,13 @@ impl CheckPlan {
             CheckerKind::Udp(udp) => udp.payload = None,
             _ => {}
         }
-        question(&kind)
+        fingerprint(&kind)
     }
 }
 
-/// Computes [`CheckPlan::question`]. As in Keepalived, credentials (the user of a script, the `SSL` block) and the HTTP
-/// version are ignored.
-pub(super) fn question(kind: &CheckerKind) -> u64 {
+/// Computes [`CheckPlan::fingerprint`]. As in Keepalived, credentials (the user of a script, the `SSL` block) and the
+/// HTTP version are ignored.
+pub(super) fn fingerprint(kind: &CheckerKind) -> u64 {
     let keyword = kind.keyword();
     let bytes = match kind {
         CheckerKind::Misc(misc) => {

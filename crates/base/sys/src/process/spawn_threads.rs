@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::spawn::{self, Birth};
+use super::spawn::{self, PendingChild};
 use super::{Child, Command, SpawnError, Step};
 
 /// How long a caller waits for the result of `execve`.
@@ -33,22 +33,22 @@ struct Owner(Arc<Starters>);
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.work().over = true;
-        self.0.news.notify_all();
+        self.0.work().is_closed = true;
+        self.0.work_changed.notify_all();
     }
 }
 
 #[derive(Default)]
 struct Starters {
     work: Mutex<Work>,
-    news: Condvar,
+    work_changed: Condvar,
     /// Programs that hang in `execve` and whose callers have stopped waiting.
     hanging: AtomicIsize,
 }
 
 #[derive(Default)]
 struct Work {
-    over: bool,
+    is_closed: bool,
     tasks: VecDeque<Task>,
     /// Threads that wait for a task.
     idle: usize,
@@ -57,28 +57,28 @@ struct Work {
 /// Starts a program. After [`EXEC_TIMEOUT`] the process is returned as it is: if its program cannot be
 /// executed after all, it ends with status 127.
 pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
-    let birth = Arc::new(Birth::default());
-    let (tell, told) = channel();
+    let pending = Arc::new(PendingChild::default());
+    let (sender, receiver) = channel();
     let starters = STARTERS.with(|owner| owner.0.clone());
-    let (known, ours) = (birth.clone(), starters.clone());
+    let (shared_child, shared_starters) = (pending.clone(), starters.clone());
     let start = move || {
-        let result = spawn::spawn(&command, &known);
+        let result = spawn::spawn(&command, &shared_child);
         // Close our copies of its pipes, so that they reach end of file when the program exits.
         drop(command);
         match result {
             // The caller is still waiting.
-            Some(result) => drop(tell.send(result)),
-            None => drop(ours.hanging.fetch_sub(1, Ordering::Relaxed)),
+            Some(result) => drop(sender.send(result)),
+            None => drop(shared_starters.hanging.fetch_sub(1, Ordering::Relaxed)),
         }
     };
     starters.run(Box::new(start)).map_err(|error| SpawnError::new(Step::Process, error))?;
-    let is_quiet = starters.hanging.load(Ordering::Relaxed) <= 0;
-    let patience = if is_quiet { EXEC_TIMEOUT } else { SHORT_EXEC_TIMEOUT };
+    let none_hanging = starters.hanging.load(Ordering::Relaxed) <= 0;
+    let timeout = if none_hanging { EXEC_TIMEOUT } else { SHORT_EXEC_TIMEOUT };
     loop {
-        match told.recv_timeout(patience) {
+        match receiver.recv_timeout(timeout) {
             Ok(result) => return result,
             Err(RecvTimeoutError::Timeout) => {
-                if let Some(child) = birth.take() {
+                if let Some(child) = pending.take() {
                     starters.hanging.fetch_add(1, Ordering::Relaxed);
                     return Ok(child);
                 }
@@ -100,7 +100,7 @@ impl Starters {
             thread.spawn(move || starters.serve())?;
         }
         work.tasks.push_back(task);
-        self.news.notify_one();
+        self.work_changed.notify_one();
         Ok(())
     }
 
@@ -113,11 +113,11 @@ impl Starters {
                 work = self.work();
                 continue;
             }
-            if work.over {
+            if work.is_closed {
                 return;
             }
             work.idle += 1;
-            work = self.news.wait(work).unwrap_or_else(PoisonError::into_inner);
+            work = self.work_changed.wait(work).unwrap_or_else(PoisonError::into_inner);
             work.idle -= 1;
         }
     }

@@ -5,8 +5,8 @@ use keepalived_conf::model::{Address, Network, Route, Rule};
 use netlink::{Encap, Metric, NextHop, RouteKind, RouterPreference, RuleAction};
 
 use super::instances::Router;
-use super::show::{address, address_type, counter64, gauge, int, text, truth};
-use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};
+use super::table::{Column, Key, ObjectValue, Objects, RowPosition, Table, column, objects};
+use super::values::{address, address_type, counter64, gauge, int, text, truth};
 use super::{MibData, keepalived};
 
 pub(super) fn tables() -> [Box<dyn Objects>; 4] {
@@ -14,7 +14,7 @@ pub(super) fn tables() -> [Box<dyn Objects>; 4] {
 }
 
 /// An InetScopeType.
-fn scope(kernel: u8) -> Shown {
+fn scope(kernel: u8) -> ObjectValue {
     int(match kernel {
         0 => 14,
         200 => 5,
@@ -25,7 +25,7 @@ fn scope(kernel: u8) -> Shown {
 }
 
 /// A TruthValue: whether we have added it to the kernel.
-fn is_set(items: Option<&Vec<control::snapshot::Item>>, at: usize) -> Shown {
+fn is_set(items: Option<&Vec<control::snapshot::Item>>, at: usize) -> ObjectValue {
     truth(items.and_then(|items| items.get(at)).is_some_and(|item| item.set))
 }
 
@@ -64,13 +64,13 @@ impl Table for Addresses {
         // vrrpAddressScope
         column(6, |it| scope(it.address.kernel.scope)),
         // vrrpAddressIfIndex
-        column(7, |it| int(it.router.world.interface(it.device()?)?.index?)),
+        column(7, |it| int(it.router.data.interface(it.device()?)?.index?)),
         // vrrpAddressIfName
         column(8, |it| text(it.device()?)),
         // vrrpAddressIfAlias
         column(9, |it| text(it.address.kernel.label.as_deref()?)),
         // vrrpAddressStatus
-        column(10, |it| is_set(it.router.now.map(|now| &now.addresses), it.at)),
+        column(10, |it| is_set(it.router.status.map(|status| &status.addresses), it.at)),
         // vrrpAddressAdvertising
         column(11, |it| truth(it.at < it.router.model.vips.len())),
         // vrrpAddressPeer
@@ -78,12 +78,12 @@ impl Table for Addresses {
     ];
     type Row<'a> = RouterAddress<'a>;
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::of_lists(world.model.vrrp.iter().map(|router| router.all_addresses().count()))
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::of_lists(data.model.vrrp.iter().map(|router| router.all_addresses().count()))
     }
 
-    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<RouterAddress<'_>> {
-        let router = world.router(router)?;
+    fn row(data: &MibData, [router, at, _]: RowPosition) -> Option<RouterAddress<'_>> {
+        let router = data.router(router)?;
         let (vips, excluded) = (&router.model.vips, &router.model.excluded);
         let address = vips.get(at).or_else(|| excluded.get(at - vips.len()))?;
         Some(RouterAddress { router, address, at })
@@ -102,7 +102,7 @@ impl Table for Routes {
         // vrrpRouteDestinationMask
         column(4, |it| gauge(it.0.destination.prefix)),
         // vrrpRouteGateway
-        column(5, |it| address(only(it.0)?.gateway?)),
+        column(5, |it| address(single_hop(it.0)?.gateway?)),
         // vrrpRouteSource
         column(7, |it| address(it.0.prefsrc?)),
         // vrrpRouteMetric
@@ -111,7 +111,7 @@ impl Table for Routes {
         column(9, |it| scope(it.0.scope.unwrap_or_else(|| it.0.default_scope()))),
         // vrrpRouteType
         column(10, |it| match it.0.kind {
-            RouteKind::Unicast if only(it.0).is_none() => int(2),
+            RouteKind::Unicast if single_hop(it.0).is_none() => int(2),
             RouteKind::Unicast => int(1),
             RouteKind::Blackhole => int(3),
             RouteKind::Anycast => int(4),
@@ -124,13 +124,13 @@ impl Table for Routes {
             RouteKind::Local => None,
         }),
         // vrrpRouteIfIndex
-        column(11, |it| int(it.1.world.interface(only(it.0)?.interface.as_deref()?)?.index?)),
+        column(11, |it| int(it.1.data.interface(single_hop(it.0)?.interface.as_deref()?)?.index?)),
         // vrrpRouteIfName
-        column(12, |it| text(only(it.0)?.interface.as_deref()?)),
+        column(12, |it| text(single_hop(it.0)?.interface.as_deref()?)),
         // vrrpRouteRoutingTable
         column(13, |it| gauge(if it.0.table == 0 { MAIN } else { it.0.table })),
         // vrrpRouteStatus
-        column(14, |it| is_set(it.1.now.map(|now| &now.routes), it.2)),
+        column(14, |it| is_set(it.1.status.map(|status| &status.routes), it.2)),
         // vrrpRouteFromAddress
         column(15, |it| address(it.0.source?.address)),
         // vrrpRouteFromAddressMask
@@ -196,38 +196,38 @@ impl Table for Routes {
             RouterPreference::High => int(3),
         }),
         // vrrpRouteRealmDst
-        column(44, |it| realm(only(it.0)?.realms, 0)),
+        column(44, |it| realm(single_hop(it.0)?.realms, 0)),
         // vrrpRouteRealmSrc
-        column(45, |it| realm(only(it.0)?.realms, 16)),
+        column(45, |it| realm(single_hop(it.0)?.realms, 16)),
         // vrrpRouteEncapType
-        column(46, |it| encap(only(it.0), Part::Type)),
+        column(46, |it| encap(single_hop(it.0), Part::Type)),
         // vrrpRouteEncapMplsLabels
-        column(47, |it| encap(only(it.0), Part::Labels)),
+        column(47, |it| encap(single_hop(it.0), Part::Labels)),
         // vrrpRouteEncapId
-        column(48, |it| encap(only(it.0), Part::Id)),
+        column(48, |it| encap(single_hop(it.0), Part::Id)),
         // vrrpRouteEncapDstAddress
-        column(49, |it| encap(only(it.0), Part::Destination)),
+        column(49, |it| encap(single_hop(it.0), Part::Destination)),
         // vrrpRouteEncapSrcAddress
-        column(50, |it| encap(only(it.0), Part::Source)),
+        column(50, |it| encap(single_hop(it.0), Part::Source)),
         // vrrpRouteEncapTOS
-        column(51, |it| encap(only(it.0), Part::Tos)),
+        column(51, |it| encap(single_hop(it.0), Part::Tos)),
         // vrrpRouteEncapTTL
-        column(52, |it| encap(only(it.0), Part::Ttl)),
+        column(52, |it| encap(single_hop(it.0), Part::Ttl)),
         // vrrpRouteEncapFlags
-        column(53, |it| encap(only(it.0), Part::Flags)),
+        column(53, |it| encap(single_hop(it.0), Part::Flags)),
         // vrrpRouteEncapIlaLocator
-        column(54, |it| encap(only(it.0), Part::Locator)),
+        column(54, |it| encap(single_hop(it.0), Part::Locator)),
         // vrrpRouteFastOpenNoCookie
         column(55, |it| truth(*it.0.metrics.values.get(&Metric::FastOpenNoCookie)? == 1)),
     ];
     type Row<'a> = (&'a Route, Router<'a>, usize);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::of_lists(world.model.vrrp.iter().map(|router| router.routes.len()))
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::of_lists(data.model.vrrp.iter().map(|router| router.routes.len()))
     }
 
-    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
-        let router = world.router(router)?;
+    fn row(data: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
+        let router = data.router(router)?;
         Some((router.model.routes.get(at)?, router, at))
     }
 }
@@ -236,21 +236,21 @@ impl Table for Routes {
 const MAIN: u32 = 254;
 
 /// The next hop of a single-path route. The hops of a multipath route have weights.
-fn only(route: &Route) -> Option<&NextHop> {
+fn single_hop(route: &Route) -> Option<&NextHop> {
     route.hops.first().filter(|hop| hop.weight == 0)
 }
 
-fn metric(route: &Route, metric: Metric) -> Shown {
+fn metric(route: &Route, metric: Metric) -> ObjectValue {
     gauge(*route.metrics.values.get(&metric)?)
 }
 
-fn lock(route: &Route, metric: Metric) -> Shown {
+fn lock(route: &Route, metric: Metric) -> ObjectValue {
     route.metrics.values.get(&metric)?;
     truth(route.metrics.locked.contains(&metric))
 }
 
 /// One of two realms: the destination's in the lower half, the source's above it; 0 is none.
-fn realm(realms: Option<u32>, shift: u32) -> Shown {
+fn realm(realms: Option<u32>, shift: u32) -> ObjectValue {
     gauge(Some(realms? >> shift & 0xffff).filter(|realm| *realm != 0)?)
 }
 
@@ -267,7 +267,7 @@ enum Part {
     Locator,
 }
 
-fn encap(hop: Option<&NextHop>, part: Part) -> Shown {
+fn encap(hop: Option<&NextHop>, part: Part) -> ObjectValue {
     match (hop?.encap.as_ref()?, part) {
         (Encap::Mpls { .. }, Part::Type) => int(1),
         (Encap::Ip { destination, source, .. }, Part::Type) => {
@@ -299,7 +299,7 @@ impl Table for NextHops {
         // vrrpRouteNextHopAddress
         column(3, |(hop, _)| address(hop.gateway?)),
         // vrrpRouteNextHopIfIndex
-        column(4, |(hop, world)| int(world.interface(hop.interface.as_deref()?)?.index?)),
+        column(4, |(hop, data)| int(data.interface(hop.interface.as_deref()?)?.index?)),
         // vrrpRouteNextHopIfName
         column(5, |(hop, _)| text(hop.interface.as_deref()?)),
         // vrrpRouteNextHopWeight
@@ -331,22 +331,23 @@ impl Table for NextHops {
     ];
     type Row<'a> = (&'a NextHop, &'a MibData);
 
-    fn keys(world: &MibData) -> Vec<Key> {
+    fn keys(data: &MibData) -> Vec<Key> {
         let mut keys = Vec::new();
-        for (router, model) in world.model.vrrp.iter().enumerate() {
-            for (at, route) in model.routes.iter().enumerate().filter(|(_, it)| only(it).is_none())
+        for (router, model) in data.model.vrrp.iter().enumerate() {
+            for (at, route) in
+                model.routes.iter().enumerate().filter(|(_, it)| single_hop(it).is_none())
             {
                 keys.extend((0..route.hops.len()).map(|hop| {
-                    let place = [router, at, hop];
-                    Key::new(place.map(|at| at as u32 + 1), place)
+                    let position = [router, at, hop];
+                    Key::new(position.map(|at| at as u32 + 1), position)
                 }));
             }
         }
         keys
     }
 
-    fn row(world: &MibData, [router, at, hop]: RowPosition) -> Option<Self::Row<'_>> {
-        Some((world.model.vrrp.get(router)?.routes.get(at)?.hops.get(hop)?, world))
+    fn row(data: &MibData, [router, at, hop]: RowPosition) -> Option<Self::Row<'_>> {
+        Some((data.model.vrrp.get(router)?.routes.get(at)?.hops.get(hop)?, data))
     }
 }
 
@@ -366,7 +367,7 @@ impl Table for Rules {
         // vrrpRuleRoutingTable
         column(6, |it| lookup(it.0)),
         // vrrpRuleStatus
-        column(7, |it| is_set(it.1.now.map(|now| &now.rules), it.2)),
+        column(7, |it| is_set(it.1.status.map(|status| &status.rules), it.2)),
         // vrrpRuleInvert
         column(8, |it| truth(it.0.invert)),
         // vrrpRuleDestinationAddressType
@@ -441,12 +442,12 @@ impl Table for Rules {
     ];
     type Row<'a> = (&'a Rule, Router<'a>, usize);
 
-    fn keys(world: &MibData) -> Vec<Key> {
-        Key::of_lists(world.model.vrrp.iter().map(|router| router.rules.len()))
+    fn keys(data: &MibData) -> Vec<Key> {
+        Key::of_lists(data.model.vrrp.iter().map(|router| router.rules.len()))
     }
 
-    fn row(world: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
-        let router = world.router(router)?;
+    fn row(data: &MibData, [router, at, _]: RowPosition) -> Option<Self::Row<'_>> {
+        let router = data.router(router)?;
         Some((router.model.rules.get(at)?, router, at))
     }
 }
@@ -457,7 +458,7 @@ fn one_side(rule: &Rule) -> Option<(&'static str, Network)> {
 }
 
 /// The routing table of a `lookup` rule.
-fn lookup(rule: &Rule) -> Shown {
+fn lookup(rule: &Rule) -> ObjectValue {
     match rule.action {
         RuleAction::Lookup(table) => gauge(table),
         _ => None,

@@ -7,11 +7,11 @@ use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B};
 
 fn resumed(harness: &Harness) -> Vec<Option<bool>> {
-    harness.checks.values().map(|order| order.resumed).collect()
+    harness.checks.values().map(|request| request.resumed).collect()
 }
 
 #[test]
-fn another_schedule_or_more_in_the_log_changes_no_server() {
+fn changed_schedule_or_logging_keeps_server_states() {
     let text = |global: &str, more: &str, schedule: &str| {
         let script = format!("MISC_CHECK {{\n misc_path /bin/true\n misc_dynamic\n{schedule} }}");
         format!(
@@ -36,22 +36,22 @@ fn another_schedule_or_more_in_the_log_changes_no_server() {
     ] {
         let mut harness = Harness::new(&text("", "", ""));
         harness.down(A, 0);
-        harness.weigh(B, 0, Some(Weight::Set(0)));
+        harness.report_weight(B, 0, Some(Weight::Set(0)));
         let table = harness.table();
         assert!(table.contains(&"-> 203.0.113.99:80 1".to_owned()), "{table:?}");
         assert!(table.contains(&format!("-> {B} 0")), "{table:?}");
-        harness.told_all();
+        harness.take_full_log();
         harness.changed = 0;
         harness.reload(&text(global, more, schedule));
         assert_eq!((harness.table(), harness.changed), (table, 0), "{global}{more}{schedule}");
-        assert_eq!(harness.told_all(), [""; 0], "{global}{more}{schedule}");
+        assert_eq!(harness.take_full_log(), [""; 0], "{global}{more}{schedule}");
         harness.up(A, 0);
         assert!(harness.table().contains(&format!("-> {A} 1")));
     }
 }
 
 #[test]
-fn a_check_that_is_started_anew_is_told_what_is_known() {
+fn restarted_check_resumes_with_its_last_result() {
     let text = |more: &str| vs(&format!("{more}\n{}{}{}", rs(11, ""), rs(12, ""), rs(13, "")));
     let mut harness = Harness::new(&text(""));
     harness.down(A, 0);
@@ -61,7 +61,7 @@ fn a_check_that_is_started_anew_is_told_what_is_known() {
 }
 
 #[test]
-fn who_asks_brings_no_dead_server_back() {
+fn changed_credentials_or_http_version_keep_a_dead_server_down() {
     let (script, web) = ("MISC_CHECK {\n misc_path /a\n }", "SSL_GET {\n url {\n path /\n }\n }");
     let text = |global: &str, check: &str| format!("{global}\n{}", vs(&rs_with(11, "", check)));
     for (before, after) in [
@@ -72,15 +72,15 @@ fn who_asks_brings_no_dead_server_back() {
     ] {
         let mut harness = Harness::new(&text("", before));
         harness.down(A, 0);
-        harness.told_all();
+        harness.take_full_log();
         harness.reload(&after);
         assert_eq!((harness.servers(), resumed(&harness)), (vec![], vec![Some(false)]), "{after}");
-        assert_eq!(harness.told_all(), [""; 0], "{after}");
+        assert_eq!(harness.take_full_log(), [""; 0], "{after}");
     }
 }
 
 #[test]
-fn a_check_that_asks_nearly_the_same_keeps_its_result() {
+fn nearly_equal_check_keeps_its_result() {
     let (tcp, web) = ("TCP_CHECK {\n }", "SSL_GET {\n url {\n path /\n }\n }");
     let text = |more: &str, check: &str| {
         vs(&format!("{more}\n{}{}", rs_with(11, "", check), rs_with(12, "", check)))
@@ -114,7 +114,7 @@ fn a_new_check_does_not_take_the_result_of_a_similar_one_that_stays() {
 }
 
 #[test]
-fn a_check_that_asks_something_else_knows_nothing() {
+fn different_check_starts_without_a_result() {
     let text = |check: &str| vs(&rs_with(11, "", check));
     for (before, after) in [
         ("TCP_CHECK {\n }", "TCP_CHECK {\n connect_port 81\n }"),
@@ -131,7 +131,7 @@ fn a_check_that_asks_something_else_knows_nothing() {
 }
 
 #[test]
-fn a_file_or_session_that_is_renamed_brings_no_dead_server_back() {
+fn renamed_file_or_session_keeps_a_dead_server_down() {
     for (block, check) in [
         ("track_file NAME {\n file /run/out\n}\n", "FILE_CHECK {\n track_file NAME\n }"),
         ("bfd_instance NAME {\n neighbor_ip 203.0.113.2\n}\n", "BFD_CHECK {\n name NAME\n }"),
@@ -140,19 +140,19 @@ fn a_file_or_session_that_is_renamed_brings_no_dead_server_back() {
         let mut harness = Harness::new(&text.replace("NAME", "old"));
         harness.down(A, 0);
         harness.up(B, 0);
-        harness.told_all();
+        harness.take_full_log();
         harness.reload(&text.replace("NAME", "new"));
         assert_eq!(harness.servers(), [format!("{B} 1")], "{check}");
         harness.down(A, 0);
         harness.up(B, 0);
-        assert_eq!(harness.told(), [""; 0], "{check}");
+        assert_eq!(harness.take_log(), [""; 0], "{check}");
         harness.up(A, 0);
         assert_eq!(harness.servers().len(), 2, "{check}");
     }
 }
 
 #[test]
-fn a_server_that_is_down_stays_so_wherever_it_moves() {
+fn down_server_stays_down_when_it_moves() {
     let group = |name: &str, host: u8, servers: &str| {
         let at = format!("group {name}");
         format!(
@@ -174,13 +174,13 @@ fn a_server_that_is_down_stays_so_wherever_it_moves() {
         harness.down(A, 0);
         harness.up(B, 0);
         harness.up("203.0.113.13:80", 0);
-        harness.told();
+        harness.take_log();
         let saved = harness.core.save();
         let successor = Harness::resumed(&after, &saved, harness.now);
         harness.reload(&after);
-        assert!(harness.told().iter().any(
-            |line| line.starts_with("fifo RS [203.0.113.11]:tcp:80") && line.ends_with("DOWN")
-        ));
+        assert!(harness.take_log().iter().any(|line| {
+            line.starts_with("fifo RS [203.0.113.11]:tcp:80") && line.ends_with("DOWN")
+        }));
         for mut harness in [harness, successor] {
             let mut servers = harness.servers();
             servers.sort_unstable();
@@ -201,14 +201,14 @@ fn a_virtual_server_that_moves_stays_up_within_its_hysteresis() {
         if fails {
             harness.down(A, 0);
         } else {
-            harness.weigh(A, 0, Some(Weight::Set(0)));
+            harness.report_weight(A, 0, Some(Weight::Set(0)));
         }
         let serving = harness.servers();
         assert!(serving.contains(&format!("{B} 1")), "{serving:?}");
-        harness.told();
+        harness.take_log();
         harness.reload(&vs_on("198.51.100.2 80", &body));
         assert_eq!(harness.servers(), serving);
-        assert!(harness.told().iter().any(|line| line == "run quorum_up"));
+        assert!(harness.take_log().iter().any(|line| line == "run quorum_up"));
     }
 }
 
@@ -236,28 +236,28 @@ fn servers_that_move_to_a_virtual_server_that_is_down_bring_it_up_within_its_hys
 }
 
 #[test]
-fn a_new_virtual_server_whose_servers_are_known_to_be_dead_is_told_down() {
+fn new_virtual_server_with_known_dead_servers_is_reported_down() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
     harness.down(A, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&vs_on("198.51.100.2 80", &rs(11, "")));
-    let mut told = harness.told();
-    told.retain(|line| line.starts_with("fifo VS"));
-    assert_eq!(told, ["fifo VS [198.51.100.2]:tcp:80 DOWN"]);
+    let mut log = harness.take_log();
+    log.retain(|line| line.starts_with("fifo VS"));
+    assert_eq!(log, ["fifo VS [198.51.100.2]:tcp:80 DOWN"]);
 }
 
 #[test]
-fn with_alpha_a_server_that_moves_is_told_down_and_then_up() {
+fn with_alpha_a_moved_server_is_reported_down_then_up() {
     let text = |first: &str, second: &str| {
         let at = |address, servers| vs_on(address, &format!("alpha\n{}{servers}", rs(12, "")));
         format!("{}{}", at("198.51.100.1 80", first), at("198.51.100.2 80", second))
     };
     let mut harness = Harness::new(&text("", &rs(11, "")));
     harness.up(A, 0);
-    harness.told();
+    harness.take_log();
     harness.reload(&text(&rs(11, ""), ""));
-    let told = harness.told();
-    let about = told.iter().filter_map(|line| line.strip_prefix("fifo RS [203.0.113.11]:tcp:80 "));
+    let log = harness.take_log();
+    let about = log.iter().filter_map(|line| line.strip_prefix("fifo RS [203.0.113.11]:tcp:80 "));
     assert_eq!(
         about.collect::<Vec<_>>(),
         ["[198.51.100.2]:tcp:80 DOWN", "[198.51.100.1]:tcp:80 UP"]
@@ -265,19 +265,19 @@ fn with_alpha_a_server_that_moves_is_told_down_and_then_up() {
 }
 
 #[test]
-fn a_server_that_is_down_stays_so_behind_a_name() {
+fn down_server_stays_down_when_replaced_by_a_name() {
     let mut harness = Harness::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
     harness.down(A, 0);
     harness.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
     // DNS may return other addresses each time: the server is not reported again, and gets no clients.
-    harness.told();
+    harness.take_log();
     harness.resolve_to("web.example.com", &["203.0.113.12"]);
     harness.resolve_to("web.example.com", &["203.0.113.11", "203.0.113.12"]);
     assert_eq!(harness.servers(), [format!("{B} 1")]);
-    let told = harness.told();
-    assert!(told.iter().all(|line| !line.starts_with("fifo")), "{told:?}");
+    let log = harness.take_log();
+    assert!(log.iter().all(|line| !line.starts_with("fifo")), "{log:?}");
     harness.up(A, 0);
     assert_eq!(harness.servers(), [format!("{A} 1"), format!("{B} 1")]);
 }
@@ -303,7 +303,7 @@ fn servers_that_a_name_replaces_serve_until_it_is_looked_up() {
 }
 
 #[test]
-fn with_alpha_a_server_that_is_back_in_an_answer_is_checked_first() {
+fn with_alpha_a_server_that_returns_to_dns_is_checked_first() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
     let mut harness = Harness::new(&vs(&format!("alpha\n{name}")));
     let both = ["203.0.113.11", "203.0.113.12"];
@@ -319,7 +319,7 @@ fn with_alpha_a_server_that_is_back_in_an_answer_is_checked_first() {
 }
 
 #[test]
-fn a_successor_knows_who_was_down_when_an_answer_left_it_out() {
+fn restart_remembers_down_servers_that_left_dns() {
     for alpha in ["", "alpha\n"] {
         let text =
             vs(&format!("{alpha} real_server web.example.com 80 {{\n TCP_CHECK {{\n }}\n }}\n"));
@@ -333,15 +333,15 @@ fn a_successor_knows_who_was_down_when_an_answer_left_it_out() {
         successor.resolve_to("web.example.com", &both);
         assert_eq!(successor.servers(), [format!("{B} 1")], "{alpha}");
         successor.down(A, 0);
-        let told = successor.told();
-        assert!(told.iter().all(|line| !line.starts_with("fifo")), "{alpha}{told:?}");
+        let log = successor.take_log();
+        assert!(log.iter().all(|line| !line.starts_with("fifo")), "{alpha}{log:?}");
         successor.up(A, 0);
         assert_eq!(successor.servers(), [format!("{A} 1"), format!("{B} 1")], "{alpha}");
     }
 }
 
 #[test]
-fn of_many_servers_that_answers_leave_out_the_last_ones_are_remembered() {
+fn most_recent_servers_that_left_dns_are_remembered() {
     let mut harness =
         Harness::new(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
     let many: Vec<String> = (0..512).map(|n| format!("10.9.{}.{}", n / 256, n % 256)).collect();
@@ -357,7 +357,7 @@ fn of_many_servers_that_answers_leave_out_the_last_ones_are_remembered() {
 }
 
 #[test]
-fn a_successor_with_other_checks_keeps_who_is_up_and_who_is_down() {
+fn restart_with_changed_checks_keeps_server_states() {
     let text = |checks: &str| {
         vs(&format!("alpha\n{}{}", rs_with(11, "", checks), rs_with(12, "", checks)))
     };
@@ -369,7 +369,7 @@ fn a_successor_with_other_checks_keeps_who_is_up_and_who_is_down() {
     let more = text("PING_CHECK {\n }\n SMTP_CHECK {\n }\n TCP_CHECK {\n retry 3\n }");
     let mut successor = Harness::resumed(&more, &saved, harness.now);
     assert_eq!(successor.servers(), [format!("{B} 1")]);
-    assert_eq!(successor.told(), [""; 0]);
+    assert_eq!(successor.take_log(), [""; 0]);
     assert_eq!(resumed(&successor), [Some(true), None, Some(false), Some(true), None, Some(true)]);
     // The check that had failed is gone.
     let successor = Harness::resumed(&text("PING_CHECK {\n }"), &saved, harness.now);
@@ -377,7 +377,7 @@ fn a_successor_with_other_checks_keeps_who_is_up_and_who_is_down() {
 }
 
 #[test]
-fn a_successor_without_alpha_lets_servers_without_a_result_in() {
+fn restart_without_alpha_adds_servers_without_a_result() {
     let text = |more: &str| vs(&format!("{more}\n{}{}", rs(11, ""), rs(12, "")));
     let mut harness = Harness::new(&text("alpha"));
     harness.down(A, 0);

@@ -29,7 +29,7 @@ const LAST_ATTEMPTS: [Duration; 4] = [
 
 /// The deadlines of the periodic work on the table.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     /// The next drift check; `None` without IPVS.
     compare_at: Option<Duration>,
     /// The next count of the connections of draining servers.
@@ -40,7 +40,7 @@ pub(crate) struct Upkeep {
     has_adopted: bool,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub(crate) fn new() -> Self {
         let refused = Retry::new(FIRST_RETRY, COMPARE_INTERVAL);
         Self { compare_at: None, count_at: None, refused, has_adopted: false }
@@ -69,15 +69,15 @@ impl Upkeep {
 
 impl Balancer {
     /// Runs the retries, drift checks and counts that are due.
-    pub(crate) fn keep_table(&mut self) {
+    pub(crate) fn maintain_table(&mut self) {
         let now = now().mono;
-        if self.upkeep.refused.take_due(now) {
+        if self.maintenance.refused.take_due(now) {
             self.retry_refused();
         }
-        if self.upkeep.compare_at.is_some_and(|at| at <= now) {
+        if self.maintenance.compare_at.is_some_and(|at| at <= now) {
             self.check_drift();
         }
-        if self.upkeep.count_at.take_if(|at| *at <= now).is_some() {
+        if self.maintenance.count_at.take_if(|at| *at <= now).is_some() {
             self.count_connections();
         }
     }
@@ -88,12 +88,12 @@ impl Balancer {
         let (wanted, unwanted): (BTreeSet<_>, BTreeSet<_>) =
             keys.into_iter().partition(|key| self.core.desired().get(key).is_some());
         // Between adding new services and removing old ones, update the marks so that packets move to the new ones.
-        for (keys, lead) in [(wanted, !unwanted.is_empty()), (unwanted, false)] {
+        for (keys, updates_marks) in [(wanted, !unwanted.is_empty()), (unwanted, false)] {
             if !keys.is_empty() {
-                let outcome = self.kernel.bring(&keys, self.core.desired());
-                self.tell_outcome(outcome);
+                let outcome = self.kernel.sync_services(&keys, self.core.desired());
+                self.report_outcome(outcome);
             }
-            if lead {
+            if updates_marks {
                 self.set_marks();
             }
         }
@@ -102,17 +102,17 @@ impl Balancer {
     /// Schedules a retry if the kernel has refused something.
     pub(crate) fn schedule_retry(&mut self) {
         if !self.kernel.has_refused() {
-            self.upkeep.refused.reset();
-        } else if self.upkeep.refused.at().is_none() {
-            self.upkeep.refused.schedule();
+            self.maintenance.refused.reset();
+        } else if self.maintenance.refused.at().is_none() {
+            self.maintenance.refused.schedule();
         }
     }
 
     /// Retries what the kernel refused.
     pub(crate) fn retry_refused(&mut self) {
-        self.upkeep.refused.cancel();
+        self.maintenance.refused.cancel();
         let outcome = self.kernel.retry_refused(self.core.desired());
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     /// Checks the table for changes by others.
@@ -120,8 +120,8 @@ impl Balancer {
         self.set_marks();
         let outcome = self.kernel.check_drift(self.core.desired());
         let wait = if self.kernel.is_checking_drift() { COMPARE_PAUSE } else { COMPARE_INTERVAL };
-        self.upkeep.compare_at = Some(now().mono + wait);
-        self.tell_outcome(outcome);
+        self.maintenance.compare_at = Some(now().mono + wait);
+        self.report_outcome(outcome);
     }
 
     /// Applies `lvs_timeouts`. A timeout that a reload has removed gets its original value back.
@@ -147,7 +147,7 @@ impl Balancer {
         }
         let [tcp, tcp_fin, udp] = wanted;
         let outcome = self.kernel.set_timeouts(Timeouts { tcp, tcp_fin, udp });
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     /// `lvs_sync_daemon` without an instance: both daemons run here. With an instance the failover
@@ -157,7 +157,7 @@ impl Balancer {
         let theirs = daemons.is_empty() && self.global.vrrp.lvs_sync_daemon.is_some();
         let ours = (were_ours && !theirs) || !daemons.is_empty();
         let outcome = self.kernel.set_daemons(ours.then_some(daemons));
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     pub(crate) fn wanted_daemons(&self) -> Vec<SyncDaemon> {
@@ -181,7 +181,7 @@ impl Balancer {
         if draining.is_empty() {
             return;
         }
-        self.count_again();
+        self.schedule_count();
         let open = self.kernel.is_open();
         if !open && (self.ipvs.was_open || self.ipvs.problem.is_none()) {
             return;
@@ -211,12 +211,12 @@ impl Balancer {
     }
 
     /// Schedules the next connection count.
-    pub(crate) fn count_again(&mut self) {
-        self.upkeep.count_by(now().mono + COUNT_INTERVAL);
+    pub(crate) fn schedule_count(&mut self) {
+        self.maintenance.count_by(now().mono + COUNT_INTERVAL);
     }
 
     /// Logs and records the result of an update.
-    pub(crate) fn tell_outcome(&mut self, mut outcome: Outcome) {
+    pub(crate) fn report_outcome(&mut self, mut outcome: Outcome) {
         for text in outcome.take_refused() {
             self.frame.note(Severity::Error, None, "kernel-refused", format!("IPVS: {text}"), None);
         }
@@ -226,23 +226,23 @@ impl Balancer {
             self.frame.note(Severity::Warning, None, "repaired", text, Some(hint));
         }
         if !outcome.adopted.is_empty() && !self.store.resumed {
-            let many = outcome.adopted.len();
-            let (subject, verb) = if many == 1 { ("service", "is") } else { ("services", "are") };
-            let text = format!("IPVS: {many} existing {subject} {verb} now managed by Standfast");
+            let count = outcome.adopted.len();
+            let (subject, verb) = if count == 1 { ("service", "is") } else { ("services", "are") };
+            let text = format!("IPVS: {count} existing {subject} {verb} now managed by Standfast");
             self.frame.note(Severity::Info, None, "adopted", text, None);
         }
-        self.upkeep.has_adopted |= !outcome.adopted.is_empty();
+        self.maintenance.has_adopted |= !outcome.adopted.is_empty();
         if let Some(error) = outcome.lost {
             self.lose_ipvs(&error);
         }
     }
 
     /// Warns of unknown servers in services that were taken over, once all names are resolved.
-    pub(crate) fn tell_strays(&mut self) {
-        if !self.upkeep.has_adopted || self.core.awaits_names() {
+    pub(crate) fn report_strays(&mut self) {
+        if !self.maintenance.has_adopted || self.core.awaits_names() {
             return;
         }
-        self.upkeep.has_adopted = false;
+        self.maintenance.has_adopted = false;
         let strays: Vec<String> =
             self.kernel.strays().map(|(key, at)| format!("{at} of {key}")).collect();
         if strays.is_empty() {
@@ -262,7 +262,7 @@ impl Balancer {
     pub(crate) fn clear_table(&mut self) -> bool {
         let mut problem = None;
         for pause in LAST_ATTEMPTS {
-            if !self.kernel.holds_something() {
+            if !self.kernel.has_services() {
                 return true;
             }
             std::thread::sleep(pause);
@@ -275,10 +275,10 @@ impl Balancer {
                     }
                 }
             }
-            let outcome = self.kernel.bring_all(&Table::new());
-            self.tell_outcome(outcome);
+            let outcome = self.kernel.sync_all(&Table::new());
+            self.report_outcome(outcome);
         }
-        if !self.kernel.holds_something() {
+        if !self.kernel.has_services() {
             return true;
         }
         let problem = problem.or_else(|| self.kernel.refusals().into_iter().next());
@@ -297,9 +297,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_again_and_again_does_not_put_off_the_count() {
-        let mut upkeep = Upkeep::new();
-        (1..9).map(Duration::from_secs).for_each(|at| upkeep.count_by(at));
-        assert_eq!(upkeep.poll_timeout(), Some(Duration::from_secs(1)));
+    fn repeated_scheduling_does_not_postpone_the_count() {
+        let mut maintenance = Maintenance::new();
+        (1..9).map(Duration::from_secs).for_each(|at| maintenance.count_by(at));
+        assert_eq!(maintenance.poll_timeout(), Some(Duration::from_secs(1)));
     }
 }
