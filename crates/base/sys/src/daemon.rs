@@ -19,7 +19,7 @@ use crate::signals::{Signal, Signals};
 /// In the daemon: the foreground process, and the one between the two forks.
 static LAUNCHERS: OnceLock<[u32; 2]> = OnceLock::new();
 
-/// Whether this process had that pid on its way into the background.
+/// Whether `pid` is one of the processes that forked this daemon.
 pub(crate) fn is_launcher(pid: u32) -> bool {
     LAUNCHERS.get().is_some_and(|pids| pids.contains(&pid))
 }
@@ -28,9 +28,10 @@ pub(crate) fn is_launcher(pid: u32) -> bool {
 #[derive(Debug)]
 #[must_use = "the foreground process waits for it"]
 pub struct Starting {
-    /// Without a report it stays open until the daemon has exited: by then that has said why, and has closed its ports.
+    /// Without a report the pipe stays open until the daemon exits, by when it has logged the reason and closed its
+    /// ports.
     pipe: ManuallyDrop<File>,
-    silence: DevNull,
+    dev_null: DevNull,
 }
 
 impl Starting {
@@ -40,7 +41,7 @@ impl Starting {
     /// # Errors
     /// Out of descriptors.
     pub fn ready(self) -> io::Result<()> {
-        self.silence.replace_stdio()?;
+        self.dev_null.replace_stdio()?;
         self.finish(0)
     }
 
@@ -70,7 +71,7 @@ impl Starting {
 /// # Errors
 /// Out of processes or descriptors, or /dev/null is missing; returned in the original process.
 pub fn daemonize() -> io::Result<Starting> {
-    let silence = DevNull::prepare()?;
+    let dev_null = DevNull::prepare()?;
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     let foreground = std::process::id();
     // SAFETY: there is only one thread (required above; a violation is a logic error at worst: the
@@ -84,7 +85,7 @@ pub fn daemonize() -> io::Result<Starting> {
             let _ = File::from(reader).read(&mut report);
             let [status, daemon @ ..] = report;
             if status == 0 {
-                pass_on_reloads(Pid::from_raw(i32::from_ne_bytes(daemon)));
+                forward_reload_signals(Pid::from_raw(i32::from_ne_bytes(daemon)));
             }
             std::process::exit(i32::from(status));
         }
@@ -103,16 +104,16 @@ pub fn daemonize() -> io::Result<Starting> {
                 ForkResult::Child => {
                     // Scripts stop a daemon by `kill -- -PID`.
                     setpgid(Pid::this(), Pid::this())?;
-                    Ok(Starting { pipe: ManuallyDrop::new(writer.into()), silence })
+                    Ok(Starting { pipe: ManuallyDrop::new(writer.into()), dev_null })
                 }
             }
         }
     }
 }
 
-/// Sends the daemon the signals for a reload that this process has [put off](crate::signals::put_off): a fork does not
-/// take them along, and the files may have been read before their change.
-fn pass_on_reloads(daemon: Pid) {
+/// Forwards the reload signals that this process has [deferred](crate::signals::put_off) to the daemon. A fork does not
+/// inherit pending signals, and the files may have changed after they were read.
+fn forward_reload_signals(daemon: Pid) {
     let Ok(mut waiting) = Signals::block(&[Signal::Reload, Signal::DumpStats]) else { return };
     while let Ok(Some(received)) = waiting.read() {
         if let Ok(signal) = NixSignal::try_from(received.signal.number()) {
@@ -126,8 +127,6 @@ fn pass_on_reloads(daemon: Pid) {
 pub struct DevNull(OwnedFd);
 
 impl DevNull {
-    /// Opens it.
-    ///
     /// # Errors
     /// It does not exist, or no descriptor is left.
     pub fn prepare() -> io::Result<Self> {

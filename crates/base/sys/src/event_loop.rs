@@ -16,10 +16,10 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 
 use crate::clock::Clock;
 
-/// Room for events at first; it grows when more descriptors are ready at once.
-const FIRST_EVENTS: usize = 64;
-/// Nanoseconds by which the timer may be set too late.
-const MOST_LATE: u64 = 100_000;
+/// Initial capacity of the event buffer, which grows when more descriptors are ready at once.
+const INITIAL_EVENTS: usize = 64;
+/// How late the timer may be set, in nanoseconds.
+const MAX_TIMER_DELAY: u64 = 100_000;
 const TOKEN_TIMER: u64 = u64::MAX;
 const TOKEN_WAKER: u64 = u64::MAX - 1;
 
@@ -52,7 +52,7 @@ pub struct Woken {
     pub now: u64,
     /// How long ago the deadline was; `None` if it has not passed.
     pub late: Option<Duration>,
-    /// A [`Waker`] called.
+    /// A [`Waker`] was used.
     pub waker: bool,
 }
 
@@ -96,7 +96,7 @@ impl EventLoop {
         let waker = Waker(Arc::new(EventFd::from_flags(flags)?));
         epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, TOKEN_TIMER))?;
         epoll.add(&*waker.0, EpollEvent::new(EpollFlags::EPOLLIN, TOKEN_WAKER))?;
-        let events = vec![EpollEvent::empty(); FIRST_EVENTS];
+        let events = vec![EpollEvent::empty(); INITIAL_EVENTS];
         Ok(Self { epoll, timer, waker, clock, armed: None, events })
     }
 
@@ -148,13 +148,14 @@ impl EventLoop {
         }
         let count = loop {
             match self.epoll.wait(&mut self.events, timeout) {
-                // There may be more, and callers read all inputs before their timers. These are reported again.
+                // More may be ready, and callers read all inputs before their timers. The events so far are reported
+                // again.
                 Ok(count) if count == self.events.len() => {
                     self.events.resize(2 * count, EpollEvent::empty());
                     timeout = EpollTimeout::ZERO;
                 }
                 Ok(count) => break count,
-                // Also when a stopped process goes on: much may have arrived meanwhile.
+                // This also happens when a stopped process resumes, and input may have arrived meanwhile.
                 Err(Errno::EINTR) => timeout = EpollTimeout::ZERO,
                 Err(error) => return Err(error.into()),
             }
@@ -163,8 +164,8 @@ impl EventLoop {
         let mut waker = false;
         for event in &self.events[..count] {
             match event.data() {
-                // It need not be read: its deadline has passed, so a wait that sleeps has another one, and setting
-                // the timer clears the expiry.
+                // The timer need not be read: the next wait that sleeps has another deadline, and setting the timer
+                // clears the expiry.
                 TOKEN_TIMER => {}
                 TOKEN_WAKER => {
                     let _ = self.waker.0.read();
@@ -189,16 +190,16 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Sets the time that is left, not the deadline itself. libfaketime, with which people try what a wrong clock does,
-    /// moves absolute deadlines of every clock: the timer would be an hour late, or refused.
+    /// Sets a relative timeout, not the absolute deadline. libfaketime, which is used to test wrong clocks, shifts the
+    /// absolute deadlines of every clock: the timer would be an hour late, or rejected.
     fn set_timer(&self, deadline: u64) -> io::Result<()> {
-        // If the thread was held up after it read the clock, the timer is late by as much.
+        // If the thread is preempted after reading the clock, the timer is late by that time, so retry.
         for _ in 0..3 {
             let now = self.clock.now();
             // A time of zero would disarm the timer.
             let left = Duration::from_nanos(deadline.saturating_sub(now).max(1));
             self.timer.set(Expiration::OneShot(left.into()), TimerSetTimeFlags::empty())?;
-            if self.clock.now().saturating_sub(now) <= MOST_LATE {
+            if self.clock.now().saturating_sub(now) <= MAX_TIMER_DELAY {
                 break;
             }
         }
@@ -265,14 +266,14 @@ mod tests {
         timing.waker().wake();
         assert!(timing.wait(Some(far), &mut ready).unwrap().late.is_none());
         assert!(timing.wait(Some(near), &mut ready).unwrap().late.is_some());
-        // The old expiry leaves nothing behind.
+        // The old expiry must not affect the next wait.
         timing.waker().wake();
         let woken = timing.wait(Some(far), &mut ready).unwrap();
         assert!(woken.waker && woken.late.is_none());
     }
 
     #[test]
-    fn an_expiry_ends_no_later_wait() {
+    fn expired_timer_does_not_end_a_later_wait() {
         let (mut timing, mut ready) = event_loop();
         for _ in 0..3 {
             let deadline = timing.now() + 2 * MILLISECOND;
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_the_loop_itself_are_refused() {
+    fn reserved_tokens_are_rejected() {
         let (timing, _) = event_loop();
         let (here, _there) = UnixDatagram::pair().unwrap();
         assert!(timing.register(&here, Token(u64::MAX), Interest::Readable).is_err());
@@ -326,7 +327,7 @@ mod tests {
         });
         assert!(timing.wait(None, &mut ready).unwrap().waker);
         thread.join().unwrap();
-        // Whatever the second call left is one wake-up at most.
+        // The second call leaves at most one more wake-up.
         timing.wait(Some(1), &mut ready).unwrap();
         assert!(!timing.wait(Some(1), &mut ready).unwrap().waker);
     }

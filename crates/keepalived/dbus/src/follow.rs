@@ -14,44 +14,45 @@ use crate::role::Service;
 /// The role of the virtual routers.
 pub(crate) const FAILOVER: &str = "failover";
 
-/// Pauses until the failover role has a configuration: it writes its state for each look.
+/// Backoff while waiting for the failover role's configuration: each query makes it serialise its state.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// A configuration that is not in force by then is not going to be.
-const RELOAD: Duration = Duration::from_secs(60);
-/// How often the failover role is asked for a sign of life.
-const BEAT: Duration = Duration::from_secs(1);
-/// If it owes one for so long it hangs, and another node has taken over.
-const SILENCE: Duration = Duration::from_secs(4);
+/// How long to wait for the failover role to apply a configuration.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval of the liveness checks of the failover role.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Without a response for this long, the role hangs and another node has taken over.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Learns of all instances, and of events from then on.
+/// Loads all instances, and subscribes to later events.
 pub(crate) async fn begin(service: &Service, generation: u64) -> Events {
     let (_, events) = Events::of(&service.link, FAILOVER, 0).await;
     load(service, generation).await;
     events
 }
 
-/// Passes on what happens, also after the failover role was started again.
+/// Forwards events to the bus, also across restarts of the failover role.
 pub(crate) async fn follow(service: &Service, mut events: Events) {
     loop {
         for record in events.next(&service.link).await {
-            let change = service.objects.borrow_mut().hear(&record);
-            bus::tell_states(service, change).await;
+            let change = service.objects.borrow_mut().handle_event(&record);
+            bus::emit_state_changes(service, change).await;
         }
     }
 }
 
-/// Notices when the failover role hangs: it has no events then. Callers do not make us ask, for everybody may call.
+/// Detects when the failover role hangs, because it then sends no events. Method calls do not trigger a query, because
+/// any user may make them.
 pub(crate) async fn watch(service: &Service) {
-    // Nothing has this name, so the answer costs nothing.
-    let question = Request::History { subject: Some(String::new()) };
+    // No subject has this name, so the reply is cheap.
+    let request = Request::History { subject: Some(String::new()) };
     loop {
-        sleep(BEAT).await;
+        sleep(LIVENESS_INTERVAL).await;
         if let Ok(Some(mut role)) = service.link.connect(FAILOVER).await
-            && role.say(&question).await.is_ok()
+            && role.say(&request).await.is_ok()
         {
             let mut reply = pin!(role.reply());
-            let reply = match timeout(SILENCE, &mut reply).await {
+            let reply = match timeout(LIVENESS_TIMEOUT, &mut reply).await {
                 Ok(reply) => reply,
                 Err(_) => {
                     service.is_stale.set(true);
@@ -65,10 +66,10 @@ pub(crate) async fn watch(service: &Service) {
     }
 }
 
-/// The instances are those of another configuration, as soon as the failover role has applied it.
+/// Reloads the instances once the failover role has applied the new configuration.
 pub(crate) async fn reloaded(service: Rc<Service>, generation: u64) {
-    if timeout(RELOAD, load(&service, generation)).await.is_ok() {
-        bus::tell(&service, "VrrpReloaded").await;
+    if timeout(RELOAD_TIMEOUT, load(&service, generation)).await.is_ok() {
+        bus::emit_daemon_signal(&service, "VrrpReloaded").await;
     }
 }
 
@@ -80,7 +81,7 @@ async fn load(service: &Service, generation: u64) {
             && snapshot.node.config_generation >= generation
         {
             let changes = service.objects.borrow_mut().load(&snapshot);
-            return bus::tell_states(service, changes).await;
+            return bus::emit_state_changes(service, changes).await;
         }
         sleep(pause).await;
         pause = (pause * 2).min(LONGEST_PAUSE);

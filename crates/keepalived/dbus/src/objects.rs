@@ -10,7 +10,7 @@ use keepalived_conf::model::global::Dbus;
 use zbus::Variant;
 use zbus::fdo::Error;
 
-/// Where all objects are.
+/// The path prefix of all objects.
 const ROOT: &str = "/org/keepalived/Vrrp1";
 /// The interface of the daemon's object.
 pub(crate) const DAEMON: &str = "org.keepalived.Vrrp1.Vrrp";
@@ -23,11 +23,11 @@ struct Router {
     name: String,
     path: String,
     state: State,
-    /// Number of the last record that `state` takes in.
+    /// Number of the last record that `state` includes.
     seen: u64,
 }
 
-/// A router's object, and the state that it has got.
+/// A router's object path and its new state.
 pub(crate) type Change = (String, State);
 
 /// All objects.
@@ -35,26 +35,25 @@ pub(crate) type Change = (String, State);
 pub(crate) struct Objects {
     /// [`ROOT`], with namespace and instance name.
     root: String,
-    /// In place of the interface, for an instance that has none.
+    /// The path element for an instance without an interface.
     no_interface: String,
     routers: Vec<Router>,
-    /// The last state that events have told of each name, and the record's number. An event may overtake a
-    /// snapshot that is older.
-    heard: HashMap<String, (u64, State)>,
+    /// The record number and state of the last event for each name. An event may arrive before an older snapshot.
+    latest_events: HashMap<String, (u64, State)>,
 }
 
 /// A method call.
 #[derive(Debug, Default)]
 pub(crate) struct Call<'a> {
     pub(crate) path: &'a str,
-    /// Callers may leave it out.
+    /// Optional for callers.
     pub(crate) interface: Option<&'a str>,
     pub(crate) method: &'a str,
     /// The arguments, as far as they are strings.
-    pub(crate) words: Vec<&'a str>,
+    pub(crate) arguments: Vec<&'a str>,
 }
 
-/// What a call gets, or has done.
+/// The reply to a call, or the action that it requests.
 #[derive(Debug, PartialEq)]
 pub(crate) enum CallResult {
     Nothing,
@@ -65,7 +64,7 @@ pub(crate) enum CallResult {
     Reload,
 }
 
-/// An object, or a part of the way to objects.
+/// An object, or an ancestor path of objects.
 enum PathTarget<'a> {
     Intermediate,
     Daemon,
@@ -85,9 +84,9 @@ impl Objects {
         format!("{}/Vrrp", self.root)
     }
 
-    /// Takes over the instances of the configuration in force. Returns what has changed.
+    /// Loads the instances of the active configuration. Returns the changes.
     pub(crate) fn load(&mut self, snapshot: &Snapshot) -> Vec<Change> {
-        // Not for each router: when a reload passes names on, one may be left without a history.
+        // One number for all routers: when a reload reassigns names, a router may be left without a history.
         let records = snapshot.instances.iter().filter_map(|it| it.history.last());
         let seen = records.map(|record| record.seq).max().unwrap_or(0);
         let mut routers = Vec::new();
@@ -95,19 +94,19 @@ impl Objects {
             let interface = it.interface.as_deref().map_or(self.no_interface.clone(), element);
             let path =
                 format!("{}/Instance/{interface}/{}/IPv{}", self.root, it.vrid, it.ip_version);
-            let newer = self.heard.get(&it.name).copied().filter(|(seq, _)| *seq > seen);
+            let newer = self.latest_events.get(&it.name).copied().filter(|(seq, _)| *seq > seen);
             let (seen, state) = newer.unwrap_or((seen, it.state));
             routers.push(Router { name: it.name.clone(), path, state, seen });
         }
-        self.heard.retain(|name, _| routers.iter().any(|it| it.name == *name));
+        self.latest_events.retain(|name, _| routers.iter().any(|it| it.name == *name));
         let before = std::mem::replace(&mut self.routers, routers);
         let known = |path: &str| before.iter().find(|router| router.path == path);
         let is_new = |it: &&Router| known(&it.path).map_or(State::Init, |it| it.state) != it.state;
         self.routers.iter().filter(is_new).map(|it| (it.path.clone(), it.state)).collect()
     }
 
-    /// Takes in an event of the failover role. Returns what has changed.
-    pub(crate) fn hear(&mut self, record: &Record) -> Option<Change> {
+    /// Applies an event of the failover role. Returns the change, if any.
+    pub(crate) fn handle_event(&mut self, record: &Record) -> Option<Change> {
         // A sync group may have the name of an instance.
         if record.kind != "transition" {
             return None;
@@ -115,7 +114,7 @@ impl Objects {
         let (name, to) = (record.subject.as_deref()?, record.to.as_deref()?);
         let states = [State::Init, State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to)?;
-        self.heard.insert(name.to_owned(), (record.seq, state));
+        self.latest_events.insert(name.to_owned(), (record.seq, state));
         let mut routers = self.routers.iter_mut();
         let router = routers.find(|it| it.name == name && it.seen < record.seq)?;
         router.seen = record.seq;
@@ -139,35 +138,41 @@ impl Objects {
             .collect()
     }
 
-    /// Answers a call.
+    /// Handles a method call.
     ///
     /// # Errors
     /// There is no such object, interface, method or property.
-    pub(crate) fn answer(&self, call: &Call<'_>) -> Result<CallResult, Error> {
-        let place = self.place(call.path)?;
-        let own = match place {
+    pub(crate) fn handle_call(&self, call: &Call<'_>) -> Result<CallResult, Error> {
+        let target = self.resolve_path(call.path)?;
+        let own = match target {
             PathTarget::Intermediate => None,
             PathTarget::Daemon => Some(DAEMON),
             PathTarget::Router(_) => Some(INSTANCE),
         };
-        let of = |interface| call.interface.is_none_or(|it| it == interface);
+        let is_interface = |interface| call.interface.is_none_or(|it| it == interface);
         let instance = |router: &Router| router.name.clone();
-        match (call.method, &place) {
-            ("Introspect", _) if of("org.freedesktop.DBus.Introspectable") => {
-                return Ok(CallResult::Text(self.description(call.path, &place)));
+        match (call.method, &target) {
+            ("Introspect", _) if is_interface("org.freedesktop.DBus.Introspectable") => {
+                return Ok(CallResult::Text(self.description(call.path, &target)));
             }
             ("Get" | "GetAll" | "Set", PathTarget::Daemon | PathTarget::Router(_))
-                if of("org.freedesktop.DBus.Properties") =>
+                if is_interface("org.freedesktop.DBus.Properties") =>
             {
-                return properties(call, &place, own);
+                return properties(call, &target, own);
             }
-            ("PrintData", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Data)),
-            ("PrintStats", PathTarget::Daemon) if of(DAEMON) => return Ok(dump(Dump::Stats)),
-            ("PrintStatsClear", PathTarget::Daemon) if of(DAEMON) => {
+            ("PrintData", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(dump(Dump::Data));
+            }
+            ("PrintStats", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(dump(Dump::Stats));
+            }
+            ("PrintStatsClear", PathTarget::Daemon) if is_interface(DAEMON) => {
                 return Ok(dump(Dump::StatsAndClear));
             }
-            ("ReloadConfig", PathTarget::Daemon) if of(DAEMON) => return Ok(CallResult::Reload),
-            ("SendGarp", PathTarget::Router(router)) if of(INSTANCE) => {
+            ("ReloadConfig", PathTarget::Daemon) if is_interface(DAEMON) => {
+                return Ok(CallResult::Reload);
+            }
+            ("SendGarp", PathTarget::Router(router)) if is_interface(INSTANCE) => {
                 return Ok(CallResult::Command(RouterRequest::Announce {
                     instance: instance(router),
                 }));
@@ -186,7 +191,7 @@ impl Objects {
         self.routers.iter().map(|it| it.path.clone()).chain([self.daemon()])
     }
 
-    fn place(&self, path: &str) -> Result<PathTarget<'_>, Error> {
+    fn resolve_path(&self, path: &str) -> Result<PathTarget<'_>, Error> {
         if path == self.daemon() {
             return Ok(PathTarget::Daemon);
         }
@@ -199,10 +204,10 @@ impl Objects {
         Err(Error::UnknownObject(format!("there is no object {path}")))
     }
 
-    /// The answer to `Introspect`.
-    fn description(&self, path: &str, place: &PathTarget<'_>) -> String {
+    /// The reply to `Introspect`.
+    fn description(&self, path: &str, target: &PathTarget<'_>) -> String {
         let mut text = String::from(HEAD);
-        match place {
+        match target {
             PathTarget::Intermediate => {}
             PathTarget::Daemon => text.push_str(&[STANDARD, DAEMON_DESCRIPTION].concat()),
             PathTarget::Router(_) => text.push_str(&[STANDARD, INSTANCE_DESCRIPTION].concat()),
@@ -218,12 +223,12 @@ impl Objects {
     }
 }
 
-/// What follows after `path` in a path below it.
+/// The remainder of `it` after its ancestor `path`.
 fn below<'a>(it: &'a str, path: &str) -> Option<&'a str> {
     it.strip_prefix(path.trim_end_matches('/'))?.strip_prefix('/')
 }
 
-/// A name as an element of a path, which may have few characters.
+/// Converts a name to a path element, in which only a few characters are valid.
 fn element(name: &str) -> String {
     let valid = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     if name.is_empty() { "_".to_owned() } else { name.chars().map(valid).collect() }
@@ -247,8 +252,8 @@ pub(crate) const fn number(state: State) -> (u32, &'static str) {
     }
 }
 
-/// The properties of an instance. `Name` is a structure with one text, though its description says that it is
-/// a text: so Keepalived sends it, and its clients unpack it.
+/// The properties of an instance. `Name` is a struct with one string, although the introspection data declares a
+/// string: Keepalived sends it that way, and its clients expect that.
 fn values(router: &Router) -> HashMap<&'static str, Variant<'static>> {
     HashMap::from([
         ("Name", Variant::from((router.name.clone(),))),
@@ -258,21 +263,21 @@ fn values(router: &Router) -> HashMap<&'static str, Variant<'static>> {
 
 fn properties(
     call: &Call<'_>,
-    place: &PathTarget<'_>,
+    target: &PathTarget<'_>,
     own: Option<&str>,
 ) -> Result<CallResult, Error> {
-    let Some(interface) = call.words.first() else {
+    let Some(interface) = call.arguments.first() else {
         return Err(Error::InvalidArgs(format!("{} needs the name of an interface", call.method)));
     };
     if own != Some(interface) && !is_standard(interface) {
         let text = format!("{} has no interface {interface}", call.path);
         return Err(Error::UnknownInterface(text));
     }
-    let mut values = match place {
+    let mut values = match target {
         PathTarget::Router(router) if own == Some(interface) => values(router),
         _ => HashMap::new(),
     };
-    let name = call.words.get(1).copied().unwrap_or_default();
+    let name = call.arguments.get(1).copied().unwrap_or_default();
     match (call.method, values.remove(name)) {
         ("GetAll", None) => Ok(CallResult::Values(values)),
         ("Get", Some(value)) => Ok(CallResult::Value(value)),
@@ -357,7 +362,7 @@ mod tests {
         }
     }
 
-    /// A and B; what is known of A comes from its event number 7.
+    /// A snapshot of the instances A and B, whose last events have the number 7.
     fn snapshot(a: State) -> Snapshot {
         let instance = |name: &str, interface: Option<&str>, state| Instance {
             name: name.to_owned(),
@@ -382,13 +387,13 @@ mod tests {
     const A: &str = "/org/keepalived/Vrrp1/net_1/Instance/bond_0_10/51/IPv4";
 
     #[test]
-    fn a_way_leads_from_the_root_to_every_object() {
+    fn introspection_reaches_every_object_from_the_root() {
         let mut objects = objects();
         objects.load(&snapshot(State::Backup));
         let (mut found, mut open) = (Vec::new(), vec!["/".to_owned()]);
         while let Some(path) = open.pop() {
             let call = Call { path: &path, method: "Introspect", ..Call::default() };
-            let Ok(CallResult::Text(text)) = objects.answer(&call) else { panic!("{path}") };
+            let Ok(CallResult::Text(text)) = objects.handle_call(&call) else { panic!("{path}") };
             let names = text.split("<node name=\"").skip(1).filter_map(|it| it.split('"').next());
             open.extend(names.map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
             if text.contains("org.keepalived") {
@@ -401,18 +406,18 @@ mod tests {
     }
 
     #[test]
-    fn every_change_is_told_once() {
+    fn every_change_is_reported_once() {
         let mut objects = objects();
         assert_eq!(objects.load(&snapshot(State::Backup)), [(A.to_owned(), State::Backup)]);
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
-        // It was known with the snapshot.
-        assert_eq!(objects.hear(&event("A", 7, State::Fault)), None);
+        // The snapshot already includes this event.
+        assert_eq!(objects.handle_event(&event("A", 7, State::Fault)), None);
         assert_eq!(
-            objects.hear(&event("A", 8, State::Master)),
+            objects.handle_event(&event("A", 8, State::Master)),
             Some((A.to_owned(), State::Master))
         );
-        assert_eq!(objects.hear(&event("A", 9, State::Master)), None);
-        assert_eq!(objects.hear(&event("C", 9, State::Master)), None);
+        assert_eq!(objects.handle_event(&event("A", 9, State::Master)), None);
+        assert_eq!(objects.handle_event(&event("C", 9, State::Master)), None);
         let mut later = snapshot(State::Fault);
         later.instances[0].history.push(event("A", 10, State::Fault));
         assert_eq!(objects.load(&later), [(A.to_owned(), State::Fault)]);
@@ -422,24 +427,24 @@ mod tests {
     #[test]
     fn a_snapshot_does_not_undo_a_later_event() {
         let mut objects = objects();
-        // A reload has added it.
-        assert_eq!(objects.hear(&event("A", 8, State::Backup)), None);
+        // A reload has added the instance.
+        assert_eq!(objects.handle_event(&event("A", 8, State::Backup)), None);
         assert_eq!(objects.load(&snapshot(State::Init)), [(A.to_owned(), State::Backup)]);
-        assert!(objects.hear(&event("A", 9, State::Master)).is_some());
+        assert!(objects.handle_event(&event("A", 9, State::Master)).is_some());
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
         assert_eq!(objects.states()[0], (A.to_owned(), State::Master));
     }
 
     #[test]
-    fn a_state_does_not_stay_with_a_name() {
+    fn reassigned_name_does_not_keep_its_old_state() {
         let mut objects = objects();
-        objects.hear(&event("A", 6, State::Fault));
-        // A reload has given that name to another router, and the history has not followed.
+        objects.handle_event(&event("A", 6, State::Fault));
+        // A reload has given that name to another router, without its history.
         let mut renamed = snapshot(State::Master);
         renamed.instances[0].history.clear();
         assert_eq!(objects.load(&renamed), [(A.to_owned(), State::Master)]);
         let of_group = Record { kind: "group-transition".into(), ..event("A", 8, State::Fault) };
-        assert_eq!(objects.hear(&of_group), None);
+        assert_eq!(objects.handle_event(&of_group), None);
     }
 
     #[test]
@@ -447,13 +452,13 @@ mod tests {
         let mut objects = objects();
         objects.load(&snapshot(State::Master));
         let call = |path, interface, method| {
-            objects.answer(&Call { path, interface, method, words: Vec::new() })
+            objects.handle_call(&Call { path, interface, method, arguments: Vec::new() })
         };
         let announce = CallResult::Command(RouterRequest::Announce { instance: "A".into() });
         assert_eq!(call(A, Some(INSTANCE), "SendGarp"), Ok(announce));
         assert!(matches!(call(A, Some(DAEMON), "SendGarp"), Err(Error::UnknownInterface(_))));
         assert!(matches!(call(A, None, "ReloadConfig"), Err(Error::UnknownMethod(_))));
-        // What everybody may call by the bus's policy is no way round it.
+        // Interfaces that the bus policy opens to all users must not give access to other methods.
         let properties = Some("org.freedesktop.DBus.Properties");
         assert!(matches!(call(A, properties, "SendGarp"), Err(Error::UnknownMethod(_))));
         assert!(matches!(call("/org/other", None, "Introspect"), Err(Error::UnknownObject(_))));

@@ -18,7 +18,7 @@ pub(crate) struct MarkingRules {
     /// Reports changes by others.
     watch: Option<Watch>,
     /// The last error, so that it is logged once.
-    complaint: Option<String>,
+    last_error: Option<String>,
 }
 
 impl MarkingRules {
@@ -28,13 +28,13 @@ impl MarkingRules {
     }
 
     /// The last error, for `status`.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.complaint.clone()
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.last_error.clone()
     }
 
-    /// Whether somebody has removed our rules.
+    /// Whether another program has removed our rules.
     fn was_removed(&mut self) -> bool {
-        // Events are read without tables too: the watch would stay readable.
+        // Read the events even without tables, or the watch would stay readable.
         let name = self.tables.as_ref().map_or("", |(options, _)| options.table.as_str());
         let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
         let Some((_, tables)) = self.tables.as_mut().filter(|_| removed) else { return false };
@@ -42,7 +42,7 @@ impl MarkingRules {
         true
     }
 
-    /// Brings the rules to the desired state. New ones are there before old ones go.
+    /// Brings the rules to the desired state. New rules are added before old ones are removed.
     fn set(&mut self, wanted: &Marks, global: &Global) -> io::Result<()> {
         if wanted.packets.is_empty() {
             if let Some((_, tables)) = &mut self.tables {
@@ -51,7 +51,7 @@ impl MarkingRules {
             (self.tables, self.watch) = (None, None);
             return Ok(());
         }
-        // Before the rules are there, so that no removal is missed.
+        // Open the watch before adding the rules, so that no removal is missed.
         if self.watch.is_none() {
             match within(global, Watch::open) {
                 Ok(watch) => self.watch = Some(watch),
@@ -65,7 +65,7 @@ impl MarkingRules {
             let tables = within(global, || Nftables::open(options.clone()))?;
             let old = self.tables.replace((options, tables));
             self.apply(wanted)?;
-            // One of the same name has just been replaced.
+            // An old table of the same name has just been replaced; remove only one with another name.
             if let (Some((old, mut tables)), Some((new, _))) = (old, &self.tables)
                 && old.table != new.table
             {
@@ -82,19 +82,19 @@ impl MarkingRules {
 }
 
 impl Balancer {
-    /// Marks the packets that the current configuration wants to be marked.
+    /// Installs the marking rules of the current configuration.
     pub(crate) fn set_marks(&mut self) {
         let plans = self.core.plans().filter_map(|plan| plan.marking.as_deref());
         let mut wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
         let services = self.core.plans().flat_map(|plan| &plan.services);
-        spare_ports(&mut wanted, services.map(|(key, _)| key));
-        self.tell_marking(|rules, global| rules.set(&wanted, global));
+        exempt_ports(&mut wanted, services.map(|(key, _)| key));
+        self.update_marking(|rules, global| rules.set(&wanted, global));
     }
 
     /// Removes all rules, also those of an earlier process.
     pub(crate) fn clear_marks(&mut self) {
         if self.global.firewall.ipvs_table.is_some() {
-            self.tell_marking(|rules, global| {
+            self.update_marking(|rules, global| {
                 remove_rules(global)?;
                 *rules = MarkingRules::default();
                 Ok(())
@@ -102,7 +102,7 @@ impl Balancer {
         }
     }
 
-    /// Others have changed nftables: `nft flush ruleset` also removes our rules.
+    /// Restores our rules if another program has removed them, as `nft flush ruleset` does.
     pub(crate) fn marking_changed(&mut self) {
         if self.marking.was_removed() {
             let text = "nftables: another program removed the rules that mark packets for groups; restored";
@@ -111,20 +111,23 @@ impl Balancer {
         }
     }
 
-    fn tell_marking(&mut self, change: impl FnOnce(&mut MarkingRules, &Global) -> io::Result<()>) {
-        let complaint = change(&mut self.marking, &self.global).err().map(|error| {
+    fn update_marking(
+        &mut self,
+        change: impl FnOnce(&mut MarkingRules, &Global) -> io::Result<()>,
+    ) {
+        let failure = change(&mut self.marking, &self.global).err().map(|error| {
             format!("nftables_ipvs: cannot update the rules that mark packets for groups: {error}")
         });
-        if let Some(text) = complaint.as_ref().filter(|_| self.marking.complaint != complaint) {
+        if let Some(text) = failure.as_ref().filter(|_| self.marking.last_error != failure) {
             self.frame.note(Severity::Error, None, "kernel-refused", text.clone(), None);
         }
-        self.marking.complaint = complaint;
+        self.marking.last_error = failure;
     }
 }
 
-/// A service with a port comes before one for all ports of its address. But IPVS looks at the mark first, so its
-/// packets must get none.
-fn spare_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
+/// A service with a port takes precedence over one for all ports of its address. But IPVS matches the mark first, so
+/// packets for that port must stay unmarked.
+fn exempt_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
     let (portless, others): (Vec<Marked>, Vec<Marked>) =
         marks.packets.iter().partition(|it| it.port.is_none());
     if portless.is_empty() {
@@ -151,16 +154,16 @@ pub(crate) fn remove_rules(global: &Global) -> io::Result<()> {
 }
 
 fn wanted_options(global: &Global) -> NftablesOptions {
-    let told = &global.firewall;
+    let firewall = &global.firewall;
     let default = NftablesOptions::default();
     NftablesOptions {
-        table: told.ipvs_table.clone().unwrap_or_default(),
-        priority: told.ipvs_priority.unwrap_or(default.priority),
-        counters: told.counters,
+        table: firewall.ipvs_table.clone().unwrap_or_default(),
+        priority: firewall.ipvs_priority.unwrap_or(default.priority),
+        counters: firewall.counters,
     }
 }
 
-/// Opens something where IPVS is (`net_namespace_ipvs`).
+/// Runs `open` in the network namespace of IPVS (`net_namespace_ipvs`).
 pub(crate) fn within<T>(
     global: &Global,
     open: impl FnOnce() -> Result<T, KernelError>,

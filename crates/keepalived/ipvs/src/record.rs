@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Room for the fields that a record lacks.
+/// Padding for the fields that an older record lacks.
 const ZEROS: [u8; 64] = [0; 64];
 
 /// Writes a record.
@@ -25,7 +25,7 @@ pub(crate) fn write<T: Serialize>(value: &T) -> Result<Vec<u8>, postcard::Error>
 /// Reads a record of any version.
 ///
 /// # Errors
-/// It is none.
+/// The bytes are not a valid record.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
     let padded = [bytes, &ZEROS].concat();
     postcard::take_from_bytes(&padded).map(|(value, _)| value)
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_read_each_other() {
+    fn old_and_new_versions_read_each_others_records() {
         let old = Old { name: "a".into(), parts: vec![Part((7, true)), Part((8, false))], last: 9 };
         let new: New = read(&write(&old).unwrap()).unwrap();
         let parts = vec![Part((7, true, None)), Part((8, false, None))];
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn invalid_record_is_rejected() {
         assert!(read::<String>(&[200, 1, 2]).is_err());
         assert!(read::<Old>(&[1, b'a', 1, 200, 1]).is_err());
     }

@@ -42,22 +42,22 @@ mod number {
 
 /// The new process, known before it has executed its program.
 #[derive(Debug)]
-pub(super) struct Birth {
+pub(super) struct PendingChild {
     pid: AtomicI32,
     pidfd: AtomicI32,
-    /// Somebody has the process: its descriptor, and the duty to wait for it.
+    /// A caller owns the process: it has the pidfd and must reap it.
     taken: AtomicBool,
 }
 
-impl Default for Birth {
+impl Default for PendingChild {
     fn default() -> Self {
         let (pid, pidfd) = (AtomicI32::new(0), AtomicI32::new(-1));
         Self { pid, pidfd, taken: AtomicBool::new(false) }
     }
 }
 
-impl Birth {
-    /// The process, once; `None` also before there is one.
+impl PendingChild {
+    /// Takes the process. `None` if it does not exist yet or was already taken.
     pub(super) fn take(&self) -> Option<Child> {
         let (pid, pidfd) = (self.pid.load(Ordering::Acquire), self.pidfd.load(Ordering::Acquire));
         if pid <= 0 || pidfd < 0 || self.taken.swap(true, Ordering::AcqRel) {
@@ -85,26 +85,29 @@ struct Plan<'a> {
     floor: RawFd,
     credentials: Option<&'a Credentials>,
     limits: Option<&'a Remembered>,
-    /// The program shall not be spared as we are when memory is short.
-    gives_way: bool,
+    /// The program must not inherit our protection from the OOM killer.
+    drops_oom_protection: bool,
     group: Group,
     death_signal: Option<c_int>,
     lifeline: Option<[RawFd; 2]>,
     /// The signals that stay blocked; `None`: all.
     mask: Option<libc::sigset_t>,
     parent: c_int,
-    birth: &'a Birth,
+    pending: &'a PendingChild,
     /// Index in `Step::ALL` and errno of a failure; errno 0: none.
     failed_step: AtomicUsize,
     failed_errno: AtomicI32,
 }
 
-/// Starts a program; returns after `execve`. `None`: somebody has taken the process meanwhile.
-pub(super) fn spawn(command: &Command, birth: &Birth) -> Option<Result<Child, SpawnError>> {
-    try_spawn(command, birth).transpose()
+/// Starts a program; returns after `execve`. `None`: another thread has taken the process meanwhile.
+pub(super) fn spawn(
+    command: &Command,
+    pending: &PendingChild,
+) -> Option<Result<Child, SpawnError>> {
+    try_spawn(command, pending).transpose()
 }
 
-fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnError> {
+fn try_spawn(command: &Command, pending: &PendingChild) -> Result<Option<Child>, SpawnError> {
     let prepare = |error: io::Error| SpawnError::new(Step::Prepare, error);
     let argv = command.argv()?;
     let envp = command.envp()?;
@@ -133,18 +136,20 @@ fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnErr
         kept: &kept,
         credentials: command.credentials.as_ref(),
         limits: limits::remembered().filter(|_| !command.keeps_limits),
-        gives_way: command.gives_way && limits::remembered().is_some_and(|it| it.is_spared),
+        drops_oom_protection: command.drops_oom_protection
+            && limits::remembered().is_some_and(|it| it.is_oom_protected),
         group: command.group,
         death_signal: command.death_signal,
         lifeline: command.lifeline,
-        mask: (!command.is_deaf).then(|| set_of(command.blocked.iter().map(|it| it.number()))),
+        mask: (!command.blocks_all_signals)
+            .then(|| set_of(command.blocked.iter().map(|it| it.number()))),
         parent: std::process::id().cast_signed(),
-        birth,
+        pending,
         failed_step: AtomicUsize::new(0),
         failed_errno: AtomicI32::new(0),
     };
     clone(&mut plan).map_err(|error| SpawnError::new(Step::Process, error))?;
-    let Some(mut child) = birth.take() else { return Ok(None) };
+    let Some(mut child) = pending.take() else { return Ok(None) };
     match plan.failed_errno.load(Ordering::Acquire) {
         0 => Ok(Some(child)),
         errno => {
@@ -182,7 +187,7 @@ fn moves(command: &Command, null: &OwnedFd) -> io::Result<Vec<(RawFd, RawFd)>> {
 fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
     // u128 for the stack alignment that calling conventions require.
     let mut stack = vec![0_u128; STACK / size_of::<u128>()];
-    let birth = plan.birth;
+    let pending = plan.pending;
     // SAFETY: sets of integers, which the calls below initialise.
     let (mut all, mut before): (libc::sigset_t, libc::sigset_t) = unsafe { (zeroed(), zeroed()) };
     // SAFETY: pointers to live locals.
@@ -191,24 +196,23 @@ fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
         libc::pthread_sigmask(libc::SIG_SETMASK, &raw const all, &raw mut before);
     }
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_PIDFD | libc::SIGCHLD;
-    // SAFETY: the new process runs `child` on `stack` (which grows down from its end) and shares
-    // our memory. This thread is suspended until it has ended or executed a program, so that
-    // `stack` and `plan` live long enough and nobody else uses them. `child` keeps the rules that
-    // the module's documentation lists. With CLONE_PIDFD the next argument is where the kernel
-    // writes the descriptor.
+    // SAFETY: the new process runs `child` on `stack` (which grows down from its end) and shares our memory. This
+    // thread is suspended until it has ended or executed a program, so that `stack` and `plan` live long enough and
+    // nothing else uses them. `child` keeps the rules that the module's documentation lists. With CLONE_PIDFD the next
+    // argument is where the kernel writes the descriptor.
     let pid = check(unsafe {
         libc::clone(
             child,
             stack.as_mut_ptr_range().end.cast(),
             flags,
             ptr::from_mut(plan).cast(),
-            birth.pidfd.as_ptr(),
+            pending.pidfd.as_ptr(),
         )
     });
     // SAFETY: `before` was filled by the first call.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut()) };
     let pid = pid?;
-    if birth.pidfd.load(Ordering::Acquire) < 0 {
+    if pending.pidfd.load(Ordering::Acquire) < 0 {
         // A kernel before 5.2 ignores the flag.
         // SAFETY: the process is our child and not reaped.
         unsafe {
@@ -217,7 +221,7 @@ fn clone(plan: &mut Plan<'_>) -> io::Result<()> {
         }
         return Err(io::Error::from_raw_os_error(libc::ENOSYS));
     }
-    birth.pid.store(pid, Ordering::Release);
+    pending.pid.store(pid, Ordering::Release);
     Ok(())
 }
 
@@ -237,7 +241,7 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
     // SAFETY: no pointers. The C library's function might return the number of our process.
     let own = unsafe { libc::syscall(libc::SYS_getpid) };
     let own = c_int::try_from(own).unwrap_or(0);
-    plan.birth.pid.store(own, Ordering::Release);
+    plan.pending.pid.store(own, Ordering::Release);
     macro_rules! try_step {
         ($step:expr, $call:expr) => {
             if let Err(errno) = $call {
@@ -250,11 +254,11 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         // SAFETY: no pointers.
         try_step!(Step::Group, errno(unsafe { libc::setpgid(0, 0) }));
     }
-    if plan.gives_way {
-        stop_being_spared();
+    if plan.drops_oom_protection {
+        reset_oom_score();
     }
     try_step!(Step::Descriptors, place_descriptors(plan));
-    // Not before: all descriptors below the old limit may be in use until `execve`.
+    // Not earlier: all descriptors below the old limit may be in use until `execve`.
     if let Some(limits) = plan.limits {
         limits.restore();
     }
@@ -315,8 +319,8 @@ fn default_signal_actions() {
     }
 }
 
-/// What a script starts may live on: the memory that it takes must not cost others their lives.
-fn stop_being_spared() {
+/// Processes that a script starts may keep running, and the OOM killer must not kill others because of their memory.
+fn reset_oom_score() {
     // SAFETY: both pointers are to constants, the second one with its length. An error is ignored: nothing depends on it.
     unsafe {
         let file = libc::open(OOM_SCORE.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
@@ -376,7 +380,8 @@ fn change_groups(credentials: &Credentials) -> Result<(), c_int> {
 }
 
 fn change_user(uid: u32) -> Result<(), c_int> {
-    // SAFETY: no pointers. The kernel takes ambient capabilities away only from those who leave root.
+    // SAFETY: no pointers. The kernel clears ambient capabilities only when a process changes from root to another
+    // user.
     unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
     // SAFETY: no pointers.
     call_errno(unsafe { libc::syscall(number::SETRESUID, uid, uid, uid) })

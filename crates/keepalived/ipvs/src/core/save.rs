@@ -21,11 +21,10 @@ use super::server::{Check, Doubt, Leaving, Override, OverrideKind, RealServer, V
 use super::snapshot::stamp;
 use crate::record::Part;
 
-/// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at
-/// the end of the structs, and none is removed. Zero, `None` or empty must mean what was before.
+/// A virtual server as saved by [`Core::save`]. Later versions of the program read it: fields are added at the end of
+/// the structs, and none is removed. Zero, `None` or empty must keep the meaning of the older format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SavedService {
-    /// Which virtual server.
     pub key: VsKey,
     up: bool,
     begun: bool,
@@ -59,7 +58,7 @@ struct SavedServer {
 /// the same server continues with it, even in another file, order or virtual server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SavedCheck {
-    /// [`CheckPlan::question`](super::plan::CheckPlan::question)
+    /// [`CheckPlan::fingerprint`](super::plan::CheckPlan::fingerprint)
     question: u64,
     pub(super) up: bool,
     pub(super) has_run: bool,
@@ -73,7 +72,7 @@ pub(super) struct SavedCheck {
 impl From<&Check> for SavedCheck {
     fn from(check: &Check) -> Self {
         Self {
-            question: check.plan.question,
+            question: check.plan.fingerprint,
             up: check.up,
             has_run: check.has_run,
             adjust: check.adjust,
@@ -85,7 +84,7 @@ impl From<&Check> for SavedCheck {
     }
 }
 
-/// Check states of servers that may reappear elsewhere, by server and question.
+/// Check states of servers that may reappear elsewhere, by server and fingerprint.
 #[derive(Debug, Default)]
 pub(super) struct Memory(HashMap<(SocketAddr, u64), SavedCheck>);
 
@@ -101,9 +100,9 @@ impl Memory {
         }
     }
 
-    /// What was known.
-    pub(super) fn recall(&self, server: SocketAddr, question: u64) -> Option<SavedCheck> {
-        self.0.get(&(server, question)).cloned()
+    /// The saved state of an equivalent check.
+    pub(super) fn recall(&self, server: SocketAddr, fingerprint: u64) -> Option<SavedCheck> {
+        self.0.get(&(server, fingerprint)).cloned()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -130,13 +129,13 @@ impl SavedService {
     }
 
     /// The override of a server, even if its checks have changed.
-    pub(super) fn order_for(&self, address: SocketAddr) -> Option<Override> {
+    pub(super) fn override_of(&self, address: SocketAddr) -> Option<Override> {
         self.servers.iter().find(|server| server.0.is_at(address))?.0.order.map(|order| order.0)
     }
 }
 
 impl SavedService {
-    /// The overrides of an earlier process as local records, for one that did not take them from the store.
+    /// Converts the overrides of an earlier process that did not use the override store to local records.
     pub fn overrides(
         saved: &[Self],
         plan: &Plan,
@@ -152,7 +151,7 @@ impl SavedService {
             };
             let servers =
                 service.servers.iter().filter(|it| !is_by_name(&it.0)).filter_map(|Part(it)| {
-                    Some((it.address.or_else(|| written(&it.block))?, it.order?))
+                    Some((it.address.or_else(|| configured_address(&it.block))?, it.order?))
                 });
             let addresses = service.parked.iter().copied().chain(servers);
             let addresses = addresses.map(|(at, order)| (server_name(at, plan.protocol), order.0));
@@ -188,7 +187,9 @@ impl SavedService {
     /// Saves the states of its checks.
     pub(super) fn remember(&self, memory: &mut Memory) {
         for Part(server) in &self.servers {
-            let Some(address) = server.address.or_else(|| written(&server.block)) else { continue };
+            let Some(address) = server.address.or_else(|| configured_address(&server.block)) else {
+                continue;
+            };
             server.checks.iter().for_each(|check| memory.keep(address, check.0.clone()));
         }
     }
@@ -196,18 +197,18 @@ impl SavedService {
 
 impl SavedServer {
     fn is_at(&self, address: SocketAddr) -> bool {
-        self.address.or_else(|| written(&self.block)) == Some(address)
+        self.address.or_else(|| configured_address(&self.block)) == Some(address)
     }
 
-    /// What is known of each of these checks.
+    /// The saved state of each of these checks.
     fn checks_for(&self, plans: &[Arc<CheckPlan>]) -> Vec<Option<SavedCheck>> {
         let mut left: Vec<&SavedCheck> = self.checks.iter().map(|check| &check.0).collect();
         let known = plans.iter().map(|plan| {
-            let same = left.iter().position(|check| check.question == plan.question);
-            same.map(|place| left.remove(place).clone())
+            let same = left.iter().position(|check| check.question == plan.fingerprint);
+            same.map(|index| left.remove(index).clone())
         });
         let mut known: Vec<Option<SavedCheck>> = known.collect();
-        // Another version of the program may have other numbers for the same questions.
+        // Another version of the program may compute different fingerprints for the same checks.
         if known.iter().filter(|known| known.is_none()).count() == left.len() {
             let open = known.iter_mut().filter(|known| known.is_none());
             open.zip(left).for_each(|(known, check)| *known = Some(check.clone()));
@@ -216,8 +217,8 @@ impl SavedServer {
     }
 }
 
-/// The address of a block.
-fn written(block: &RsKey) -> Option<SocketAddr> {
+/// The configured address of a block; `None` for a DNS name.
+fn configured_address(block: &RsKey) -> Option<SocketAddr> {
     match block.host {
         Host::Address(ip) => Some(SocketAddr::new(ip, block.port)),
         Host::Name(_) => None,
@@ -238,7 +239,7 @@ impl Core {
         &mut self,
     ) -> impl ExactSizeIterator<Item = (usize, SavedService)> + use<'_> {
         let mut unsaved = std::mem::take(&mut self.unsaved);
-        // Removed by a reload.
+        // Drop the indexes of virtual servers that a reload removed.
         unsaved.split_off(&self.virtual_servers.len());
         let core = &*self;
         unsaved.into_iter().map(move |v| (v, core.saved(&core.virtual_servers[v])))
@@ -327,14 +328,14 @@ impl Core {
         Some(RealServer {
             plan: p,
             endpoint: address.into(),
-            answer_weight: weight,
+            srv_weight: weight,
             alive,
-            told_down: earlier.told_down,
+            reported_down: earlier.told_down,
             is_new: false,
             is_last_resort: false,
             change: self.change(earlier.since.unwrap_or(saved.since), earlier.cause.clone()),
             checks: checks.into_boxed_slice(),
-            order: earlier.order.map(|order| Box::new(order.0)),
+            operator_override: earlier.order.map(|it| Box::new(it.0)),
         })
     }
 }
@@ -342,12 +343,13 @@ impl Core {
 fn saved_server(vs: &VirtualServer, server: &RealServer) -> SavedServer {
     let block = vs.plan_of(server).key.clone();
     SavedServer {
-        address: Some(server.address()).filter(|address| written(&block) != Some(*address)),
+        address: Some(server.address())
+            .filter(|address| configured_address(&block) != Some(*address)),
         block,
-        told_down: server.told_down,
+        told_down: server.reported_down,
         since: Some(server.change.since).filter(|since| *since != vs.since),
         cause: server.change.cause.clone(),
-        order: server.order.as_deref().copied().map(Part),
+        order: server.operator_override.as_deref().copied().map(Part),
         checks: server.checks.iter().map(|check| Part(check.into())).collect(),
     }
 }

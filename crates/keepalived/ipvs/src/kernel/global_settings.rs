@@ -3,7 +3,7 @@
 
 use netlink::ipvs::{Request, SyncDaemon, SyncInterface, Timeouts, plan_daemons};
 
-use super::messages::{described, why};
+use super::messages::{describe_failure, explain};
 use super::{Kernel, Outcome};
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct GlobalSettings {
 }
 
 impl Kernel {
-    /// The timeouts in force, if they can be read.
+    /// The active timeouts, if they can be read.
     pub(crate) fn timeouts(&mut self) -> Option<Timeouts> {
         self.ipvs.as_mut()?.timeouts().ok()
     }
@@ -56,10 +56,12 @@ impl Kernel {
             }
         }
         for request in requests {
-            let what = described(&request);
+            let what = describe_failure(&request);
             match ipvs.apply(std::slice::from_ref(&request)).pop() {
                 Some(Err(error)) => {
-                    self.global_settings.refused.push(format!("{what}: {}", why(&request, &error)));
+                    self.global_settings
+                        .refused
+                        .push(format!("{what}: {}", explain(&request, &error)));
                 }
                 _ if matches!(request, Request::SetTimeouts(_)) => {
                     self.global_settings.timeouts = None;

@@ -9,35 +9,35 @@ use agentx::{Oid, Range, Value, VarBind};
 
 use super::MibData;
 
-/// A table, or the objects beside it.
+/// A table, or a group of scalar objects.
 pub(super) trait Table: 'static {
-    /// The objects stand below this one.
+    /// The OID prefix of its objects.
     const ENTRY: &'static [u32];
     /// The columns, in the order of their numbers.
     const COLUMNS: &'static [Column<Self>];
-    /// What the columns look at.
+    /// The data from which the columns compute their values.
     type Row<'a>;
 
-    /// The rows that there are.
-    fn keys(world: &MibData) -> Vec<Key>;
+    /// The keys of the existing rows.
+    fn keys(data: &MibData) -> Vec<Key>;
 
-    /// A row, by its place.
-    fn row(world: &MibData, place: RowPosition) -> Option<Self::Row<'_>>;
+    /// The row at a position.
+    fn row(data: &MibData, position: RowPosition) -> Option<Self::Row<'_>>;
 }
 
-/// Where a row's data are: positions in lists, as the table has them.
+/// The location of a row's data: list indexes, whose meaning depends on the table.
 pub(super) type RowPosition = [usize; 3];
 
-/// A row: its index, and where its data are.
+/// A row's SNMP index and the location of its data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     index: Vec<u32>,
-    place: RowPosition,
+    position: RowPosition,
 }
 
 impl Key {
-    pub(super) fn new(index: impl Into<Vec<u32>>, place: RowPosition) -> Self {
-        Self { index: index.into(), place }
+    pub(super) fn new(index: impl Into<Vec<u32>>, position: RowPosition) -> Self {
+        Self { index: index.into(), position }
     }
 
     /// The rows of a list, numbered from 1.
@@ -54,31 +54,30 @@ impl Key {
     }
 }
 
-/// What an object shows: nothing where it does not exist for this row.
-pub(super) type Shown = Option<Value>;
+/// An object's value; `None` if it does not exist for this row.
+pub(super) type ObjectValue = Option<Value>;
 
-/// A column.
 pub(super) struct Column<T: Table + ?Sized> {
-    /// Its number.
+    /// The column's sub-identifier.
     id: u32,
-    show: for<'a> fn(&T::Row<'a>) -> Shown,
+    show: for<'a> fn(&T::Row<'a>) -> ObjectValue,
 }
 
 /// A column by its number; the comment beside it has its name in the MIB.
 pub(super) const fn column<T: Table + ?Sized>(
     id: u32,
-    show: for<'a> fn(&T::Row<'a>) -> Shown,
+    show: for<'a> fn(&T::Row<'a>) -> ObjectValue,
 ) -> Column<T> {
     Column { id, show }
 }
 
-/// What a column shows of a row.
-pub(super) fn shown<T: Table>(row: &T::Row<'_>, id: u32) -> Shown {
+/// The value of a column in a row.
+pub(super) fn shown<T: Table>(row: &T::Row<'_>, id: u32) -> ObjectValue {
     let column = T::COLUMNS.iter().find(|column| column.id == id)?;
     (column.show)(row)
 }
 
-/// A table with the rows that it has at the moment.
+/// A table with its current rows.
 pub(super) struct Rows<T> {
     keys: OnceCell<Vec<Key>>,
     table: std::marker::PhantomData<T>,
@@ -86,27 +85,27 @@ pub(super) struct Rows<T> {
 
 /// A table of any type.
 pub(super) trait Objects {
-    /// Its objects stand below this one.
+    /// The OID prefix of its objects.
     fn entry(&self) -> &'static [u32];
 
     /// The value of an object of this table.
-    fn get(&self, world: &MibData, name: &[u32]) -> Value;
+    fn get(&self, data: &MibData, name: &[u32]) -> Value;
 
     /// The first object after a name, or of that name if it is `included`.
-    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
+    fn next(&self, data: &MibData, name: &[u32], included: bool) -> Option<VarBind>;
 }
 
-/// A table whose rows are found when somebody asks.
+/// A table whose rows are computed on first use.
 pub(super) fn objects<T: Table>() -> Box<dyn Objects> {
     Box::new(Rows::<T> { keys: OnceCell::new(), table: std::marker::PhantomData })
 }
 
 impl<T: Table> Rows<T> {
-    fn keys(&self, world: &MibData) -> &[Key] {
+    fn keys(&self, data: &MibData) -> &[Key] {
         self.keys.get_or_init(|| {
-            let mut keys = T::keys(world);
+            let mut keys = T::keys(data);
             keys.sort_unstable();
-            // Two rows of one index: the second could not be asked for.
+            // Of two rows with the same index, the second could not be requested.
             keys.dedup_by(|second, first| second.index == first.index);
             keys
         })
@@ -118,26 +117,26 @@ impl<T: Table> Objects for Rows<T> {
         T::ENTRY
     }
 
-    fn get(&self, world: &MibData, name: &[u32]) -> Value {
+    fn get(&self, data: &MibData, name: &[u32]) -> Value {
         let Some([id, index @ ..]) = name.strip_prefix(T::ENTRY) else {
             return Value::NoSuchObject;
         };
         let Some(column) = T::COLUMNS.iter().find(|column| column.id == *id) else {
             return Value::NoSuchObject;
         };
-        let keys = self.keys(world);
+        let keys = self.keys(data);
         let found = keys.binary_search_by(|key| key.index[..].cmp(index)).ok();
-        let row = found.and_then(|at| T::row(world, keys[at].place));
+        let row = found.and_then(|at| T::row(data, keys[at].position));
         row.and_then(|row| (column.show)(&row)).unwrap_or(Value::NoSuchInstance)
     }
 
-    fn next(&self, world: &MibData, name: &[u32], included: bool) -> Option<VarBind> {
+    fn next(&self, data: &MibData, name: &[u32], included: bool) -> Option<VarBind> {
         let rest = match name.strip_prefix(T::ENTRY) {
             Some(rest) => rest,
             None if name < T::ENTRY => &[],
             None => return None,
         };
-        let keys = self.keys(world);
+        let keys = self.keys(data);
         let is_before = |key: &Key, index: &[u32]| match included {
             true => key.index[..] < *index,
             false => key.index[..] <= *index,
@@ -151,7 +150,7 @@ impl<T: Table> Objects for Rows<T> {
                 _ => 0,
             };
             keys[first..].iter().find_map(|key| {
-                let value = (column.show)(&T::row(world, key.place)?)?;
+                let value = (column.show)(&T::row(data, key.position)?)?;
                 let name = [T::ENTRY, &[column.id], &key.index].concat();
                 Some(VarBind { name: Oid::from(name), value })
             })
@@ -160,10 +159,10 @@ impl<T: Table> Objects for Rows<T> {
 }
 
 /// The value of an object.
-pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) -> Value {
+pub(super) fn get(tables: &[Box<dyn Objects>], data: &MibData, name: &[u32]) -> Value {
     let mut value = Value::NoSuchObject;
     for table in tables {
-        match table.get(world, name) {
+        match table.get(data, name) {
             Value::NoSuchObject => {}
             Value::NoSuchInstance => value = Value::NoSuchInstance,
             found => return found,
@@ -172,15 +171,15 @@ pub(super) fn get(tables: &[Box<dyn Objects>], world: &MibData, name: &[u32]) ->
     value
 }
 
-/// The first object of a range, in tables that are ordered by their entries. Objects beside a table
-/// may stand before and after it.
-pub(super) fn next(tables: &[Box<dyn Objects>], world: &MibData, range: &Range) -> VarBind {
+/// The first object of a range, in tables that are ordered by their entries. The scalar objects of a group may come
+/// before and after a table.
+pub(super) fn next(tables: &[Box<dyn Objects>], data: &MibData, range: &Range) -> VarBind {
     let mut first: Option<VarBind> = None;
     for table in tables {
         if first.as_ref().is_some_and(|first| first.name[..] < *table.entry()) {
             break;
         }
-        let found = table.next(world, &range.start, range.included);
+        let found = table.next(data, &range.start, range.included);
         first = match (first, found) {
             (Some(first), Some(found)) if found.name > first.name => Some(first),
             (first, found) => found.or(first),

@@ -3,11 +3,11 @@
 
 use keepalived_conf::model::Tracked;
 
-use super::show::{int, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};
+use super::values::{int, text, truth};
 use super::{MibData, keepalived};
 
-/// A table: its name, its number, its first column, whose tracks, and which.
+/// Defines tables. Each line has the type name, table number, first column, list of owners and list of tracked objects.
 macro_rules! tracked {
     ($($name:ident, $table:literal, $first:literal, $owners:ident, $list:ident;)*) => {
         pub(super) fn tables() -> Vec<Box<dyn Objects>> {
@@ -28,12 +28,12 @@ macro_rules! tracked {
             ];
             type Row<'a> = &'a Tracked;
 
-            fn keys(world: &MibData) -> Vec<Key> {
-                Key::of_lists(world.model.$owners.iter().map(|it| it.tracks.$list.len()))
+            fn keys(data: &MibData) -> Vec<Key> {
+                Key::of_lists(data.model.$owners.iter().map(|it| it.tracks.$list.len()))
             }
 
-            fn row(world: &MibData, [owner, at, _]: RowPosition) -> Option<&Tracked> {
-                world.model.$owners.get(owner)?.tracks.$list.get(at)
+            fn row(data: &MibData, [owner, at, _]: RowPosition) -> Option<&Tracked> {
+                data.model.$owners.get(owner)?.tracks.$list.get(at)
             }
         })*
     };

@@ -10,11 +10,11 @@ use keepalived_conf::model::{Model, Name};
 
 use super::instances::{Router, initial_state, number};
 use super::routers::{auth_error, protocol_error};
-use super::show::{int, text};
-use super::table::Shown;
+use super::table::ObjectValue;
+use super::values::{int, text};
 use super::{Mib, checkers, keepalived, rfc2787, rfc6527, routers_v2, routers_v3};
 
-/// A notification: its name, and the objects that it tells.
+/// A notification: its name and its objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trap {
     pub(crate) name: Oid,
@@ -25,7 +25,7 @@ impl Trap {
     /// Objects without a value are left out.
     pub(super) fn new(
         name: impl Into<Oid>,
-        values: impl IntoIterator<Item = (Oid, Shown)>,
+        values: impl IntoIterator<Item = (Oid, ObjectValue)>,
     ) -> Self {
         let values =
             values.into_iter().filter_map(|(name, value)| Some(VarBind { name, value: value? }));
@@ -41,24 +41,24 @@ pub(super) fn router_id(model: &Model) -> String {
     model.global.router_id.clone().unwrap_or_else(sys::users::host_name)
 }
 
-/// What Keepalived's MIB says of transitions. A sync group has the state that all of its members have;
-/// one in FAULT is enough.
+/// Creates the state-change traps of Keepalived's MIB. A sync group has the state that all its members have, or FAULT
+/// if any member has it.
 #[derive(Debug, Default)]
 pub(crate) struct Transitions {
-    /// The states of virtual routers, as far as they are known, and of the groups that were told.
+    /// The known states of virtual routers, and the last reported states of groups.
     states: HashMap<String, State>,
     groups: HashMap<String, State>,
 }
 
 impl Transitions {
-    /// `vrrpInstanceStateChange`, `vrrpSyncGroupStateChange`: what there is to say of an event.
+    /// The traps for an event: `vrrpInstanceStateChange`, `vrrpSyncGroupStateChange`.
     pub(crate) fn traps(&mut self, event: &Record, model: &Model) -> Vec<Trap> {
         let (Some(name), Some(to)) = (event.subject.as_deref(), event.to.as_deref()) else {
             return Vec::new();
         };
         let states = [State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to);
-        // At the end [`Mib::farewell`] tells more.
+        // The shutdown is reported by [`Mib::shutdown_traps`] instead.
         let (Some(state), "transition") = (state, event.kind.as_str()) else { return Vec::new() };
         self.states.insert(name.to_owned(), state);
         let instance = instance_changed(model, name, number(Some(state)));
@@ -74,8 +74,8 @@ impl Transitions {
         self.groups.retain(|name, _| is_wanted && is_group(name.as_str()));
     }
 
-    /// After a reload: groups whose state has changed because a member has left. The others may have been heard
-    /// before the configuration came, when that one still counted.
+    /// After a reload: the traps of groups whose state has changed because a member left. The other members' events may
+    /// have arrived before the new configuration, while that member still counted.
     pub(crate) fn regroup(&mut self, model: &Model) -> Vec<Trap> {
         let mut traps = Vec::new();
         for group in &model.sync_groups {
@@ -123,8 +123,8 @@ fn group_changed(model: &Model, name: &str, state: i32) -> Trap {
     Trap::new(keepalived![2, 10, 0, 1], values)
 }
 
-/// Whether [`Mib::traps`] has something to say of an event.
-pub(crate) fn needs_facts(event: &Record, model: &Model) -> bool {
+/// Whether [`Mib::traps`] has traps for an event.
+pub(crate) fn needs_snapshot(event: &Record, model: &Model) -> bool {
     let wanted = &model.global.snmp;
     match event.kind.as_str() {
         "transition" => (wanted.rfc_v2 || wanted.rfc_v3) && event.to.as_deref() == Some(MASTER),
@@ -137,9 +137,9 @@ pub(crate) fn needs_facts(event: &Record, model: &Model) -> bool {
 const MASTER: &str = State::Master.word();
 
 impl Mib {
-    /// What the daemon says at its end of each virtual router, sync group and virtual server.
-    pub(crate) fn farewell(&self) -> Vec<Trap> {
-        let model = &self.world.model;
+    /// The shutdown trap of each virtual router, sync group and virtual server.
+    pub(crate) fn shutdown_traps(&self) -> Vec<Trap> {
+        let model = &self.data.model;
         let mut traps = Vec::new();
         if model.global.snmp.vrrp {
             traps.extend(
@@ -150,32 +150,32 @@ impl Mib {
             );
         }
         if model.global.snmp.checker {
-            traps.extend(checkers::farewell(&self.world));
+            traps.extend(checkers::shutdown_traps(&self.data));
         }
         traps
     }
 
-    /// What there is to say of an event, with what is known after it.
+    /// The traps for an event, with values from a snapshot taken after it.
     pub(crate) fn traps(&self, event: &Record) -> Vec<Trap> {
         let Some(subject) = event.subject.as_deref() else { return Vec::new() };
-        if !needs_facts(event, &self.world.model) {
+        if !needs_snapshot(event, &self.data.model) {
             return Vec::new();
         }
         if !matches!(event.kind.as_str(), "transition" | "rejected") {
-            return checkers::trap(&self.world, event).into_iter().collect();
+            return checkers::trap(&self.data, event).into_iter().collect();
         }
-        let at = self.world.model.vrrp.iter().position(|it| it.name == *subject);
-        let Some(router) = at.and_then(|at| self.world.router(at)) else { return Vec::new() };
+        let at = self.data.model.vrrp.iter().position(|it| it.name == *subject);
+        let Some(router) = at.and_then(|at| self.data.router(at)) else { return Vec::new() };
         let traps = match event.kind.as_str() {
             "transition" => self.new_master(&router),
-            _ => self.wrong_advert(&router),
+            _ => self.rejected_advert(&router),
         };
         traps.into_iter().flatten().collect()
     }
 
     /// `vrrpTrapNewMaster`, `vrrpv3NewMaster`
     fn new_master(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
-        let wanted = &self.world.model.global.snmp;
+        let wanted = &self.data.model.global.snmp;
         let old = routers_v2::index(router).filter(|_| wanted.rfc_v2).map(|index| {
             let objects = [Oid::from(rfc2787![1, 3, 1, 7]).with(&index)];
             self.trap(rfc2787![0, 1], objects)
@@ -188,11 +188,11 @@ impl Mib {
     }
 
     /// `vrrpTrapAuthFailure`, `vrrpv3ProtoError`
-    fn wrong_advert(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
-        let wanted = &self.world.model.global.snmp;
+    fn rejected_advert(&self, router: &Router<'_>) -> [Option<Trap>; 2] {
+        let wanted = &self.data.model.global.snmp;
         let error = router.counters().last_error;
-        let last = router.now.and_then(|now| {
-            now.rejected.iter().min_by(|one, other| one.heard_ago.total_cmp(&other.heard_ago))
+        let last = router.status.and_then(|status| {
+            status.rejected.iter().min_by(|one, other| one.heard_ago.total_cmp(&other.heard_ago))
         });
         let old = routers_v2::index(router).filter(|_| wanted.rfc_v2).and_then(|index| {
             let source = routers_v2::ip_address(last?.address);
@@ -202,14 +202,14 @@ impl Mib {
             ];
             Some(Trap::new(rfc2787![0, 2], values))
         });
-        let is_one = wanted.rfc_v3 && protocol_error(error) != 0;
-        let new = routers_v3::index(router).filter(|_| is_one).map(|index| {
+        let is_protocol_error = wanted.rfc_v3 && protocol_error(error) != 0;
+        let new = routers_v3::index(router).filter(|_| is_protocol_error).map(|index| {
             self.trap(rfc6527![0, 2], [Oid::from(rfc6527![1, 2, 5, 1, 6]).with(&index)])
         });
         [old, new]
     }
 
-    /// A notification with objects as they can be asked for.
+    /// A notification with the current values of these objects.
     fn trap(&self, name: impl Into<Oid>, objects: impl IntoIterator<Item = Oid>) -> Trap {
         let value = |name: Oid| {
             let value = Some(self.get(&name));

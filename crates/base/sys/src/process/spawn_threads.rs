@@ -9,12 +9,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::spawn::{self, Birth};
+use super::spawn::{self, PendingChild};
 use super::{Child, Command, SpawnError, Step};
 
-/// How long a caller waits for `execve`, which also tells why a program cannot be executed.
+/// How long a caller waits for the result of `execve`.
 const EXEC_TIMEOUT: Duration = Duration::from_millis(200);
-/// The same while another program hangs there: there may be many more on the same file system.
+/// The timeout while another program hangs in `execve`: many more may be on the same file system.
 const SHORT_EXEC_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Stack of a thread: a locked process keeps all of it in memory.
@@ -23,8 +23,8 @@ const STACK: usize = 256 << 10;
 type Task = Box<dyn FnOnce() + Send>;
 
 thread_local! {
-    /// The threads that start programs for this one: they have its namespaces, capabilities and scheduling, and
-    /// end with it, as programs with a death signal then do.
+    /// The threads that start programs for this thread. They share its namespaces, capabilities and scheduling, and
+    /// exit with it, which triggers the death signals of their programs.
     static STARTERS: Owner = Owner::default();
 }
 
@@ -33,22 +33,22 @@ struct Owner(Arc<Starters>);
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.work().over = true;
-        self.0.news.notify_all();
+        self.0.work().is_closed = true;
+        self.0.work_changed.notify_all();
     }
 }
 
 #[derive(Default)]
 struct Starters {
     work: Mutex<Work>,
-    news: Condvar,
-    /// Programs that hang in `execve`: their callers have gone on.
+    work_changed: Condvar,
+    /// Programs that hang in `execve` and whose callers have stopped waiting.
     hanging: AtomicIsize,
 }
 
 #[derive(Default)]
 struct Work {
-    over: bool,
+    is_closed: bool,
     tasks: VecDeque<Task>,
     /// Threads that wait for a task.
     idle: usize,
@@ -57,28 +57,28 @@ struct Work {
 /// Starts a program. After [`EXEC_TIMEOUT`] the process is returned as it is: if its program cannot be
 /// executed after all, it ends with status 127.
 pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
-    let birth = Arc::new(Birth::default());
-    let (tell, told) = channel();
+    let pending = Arc::new(PendingChild::default());
+    let (sender, receiver) = channel();
     let starters = STARTERS.with(|owner| owner.0.clone());
-    let (known, ours) = (birth.clone(), starters.clone());
+    let (shared_child, shared_starters) = (pending.clone(), starters.clone());
     let start = move || {
-        let result = spawn::spawn(&command, &known);
-        // Its pipes end with the program.
+        let result = spawn::spawn(&command, &shared_child);
+        // Close our copies of its pipes, so that they reach end of file when the program exits.
         drop(command);
         match result {
-            // The caller waits for it.
-            Some(result) => drop(tell.send(result)),
-            None => drop(ours.hanging.fetch_sub(1, Ordering::Relaxed)),
+            // The caller is still waiting.
+            Some(result) => drop(sender.send(result)),
+            None => drop(shared_starters.hanging.fetch_sub(1, Ordering::Relaxed)),
         }
     };
     starters.run(Box::new(start)).map_err(|error| SpawnError::new(Step::Process, error))?;
-    let is_quiet = starters.hanging.load(Ordering::Relaxed) <= 0;
-    let patience = if is_quiet { EXEC_TIMEOUT } else { SHORT_EXEC_TIMEOUT };
+    let none_hanging = starters.hanging.load(Ordering::Relaxed) <= 0;
+    let timeout = if none_hanging { EXEC_TIMEOUT } else { SHORT_EXEC_TIMEOUT };
     loop {
-        match told.recv_timeout(patience) {
+        match receiver.recv_timeout(timeout) {
             Ok(result) => return result,
             Err(RecvTimeoutError::Timeout) => {
-                if let Some(child) = birth.take() {
+                if let Some(child) = pending.take() {
                     starters.hanging.fetch_add(1, Ordering::Relaxed);
                     return Ok(child);
                 }
@@ -91,7 +91,7 @@ pub(super) fn spawn(command: Command) -> Result<Child, SpawnError> {
 }
 
 impl Starters {
-    /// Runs a task on an idle thread, or on another one.
+    /// Runs a task on an idle thread, or on a new one.
     fn run(self: &Arc<Self>, task: Task) -> io::Result<()> {
         let mut work = self.work();
         if work.idle <= work.tasks.len() {
@@ -100,7 +100,7 @@ impl Starters {
             thread.spawn(move || starters.serve())?;
         }
         work.tasks.push_back(task);
-        self.news.notify_one();
+        self.work_changed.notify_one();
         Ok(())
     }
 
@@ -113,11 +113,11 @@ impl Starters {
                 work = self.work();
                 continue;
             }
-            if work.over {
+            if work.is_closed {
                 return;
             }
             work.idle += 1;
-            work = self.news.wait(work).unwrap_or_else(PoisonError::into_inner);
+            work = self.work_changed.wait(work).unwrap_or_else(PoisonError::into_inner);
             work.idle -= 1;
         }
     }

@@ -27,36 +27,37 @@ const LAST_ATTEMPTS: [Duration; 4] = [
     Duration::from_millis(500),
 ];
 
-/// When the table is looked at next.
+/// The deadlines of the periodic work on the table.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
-    /// To compare it; `None` without IPVS.
+pub(crate) struct Maintenance {
+    /// The next drift check; `None` without IPVS.
     compare_at: Option<Duration>,
-    /// To count the connections of draining servers.
+    /// The next count of the connections of draining servers.
     pub(crate) count_at: Option<Duration>,
-    /// To request again what was refused.
+    /// The next retry of refused requests.
     refused: Retry,
-    /// Services were taken over, and their unknown servers are still to be told.
+    /// Services were taken over, and their unknown servers have not been reported yet.
     has_adopted: bool,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub(crate) fn new() -> Self {
         let refused = Retry::new(FIRST_RETRY, COMPARE_INTERVAL);
         Self { compare_at: None, count_at: None, refused, has_adopted: false }
     }
 
-    /// The table was opened and is as it should be.
+    /// Starts the drift checks, once the table is open and up to date.
     pub(crate) fn begin(&mut self) {
         self.compare_at = Some(now().mono + COMPARE_INTERVAL);
     }
 
-    /// The table was closed.
+    /// Stops the drift checks.
     pub(crate) fn end(&mut self) {
         self.compare_at = None;
     }
 
-    /// Connections are counted at this time, or sooner if that is due: DNS answers may come more often than that.
+    /// Schedules a connection count no later than `at`. An earlier one stays, so that frequent DNS responses cannot
+    /// postpone it.
     fn count_by(&mut self, at: Duration) {
         self.count_at = Some(self.count_at.map_or(at, |due| due.min(at)));
     }
@@ -67,16 +68,16 @@ impl Upkeep {
 }
 
 impl Balancer {
-    /// Does what is due.
-    pub(crate) fn keep_table(&mut self) {
+    /// Runs the retries, drift checks and counts that are due.
+    pub(crate) fn maintain_table(&mut self) {
         let now = now().mono;
-        if self.upkeep.refused.take_due(now) {
+        if self.maintenance.refused.take_due(now) {
             self.retry_refused();
         }
-        if self.upkeep.compare_at.is_some_and(|at| at <= now) {
+        if self.maintenance.compare_at.is_some_and(|at| at <= now) {
             self.check_drift();
         }
-        if self.upkeep.count_at.take_if(|at| *at <= now).is_some() {
+        if self.maintenance.count_at.take_if(|at| *at <= now).is_some() {
             self.count_connections();
         }
     }
@@ -86,13 +87,13 @@ impl Balancer {
         let keys = self.core.take_changes();
         let (wanted, unwanted): (BTreeSet<_>, BTreeSet<_>) =
             keys.into_iter().partition(|key| self.core.desired().get(key).is_some());
-        // Packets are led from services that end to new ones in between.
-        for (keys, lead) in [(wanted, !unwanted.is_empty()), (unwanted, false)] {
+        // Between adding new services and removing old ones, update the marks so that packets move to the new ones.
+        for (keys, updates_marks) in [(wanted, !unwanted.is_empty()), (unwanted, false)] {
             if !keys.is_empty() {
-                let outcome = self.kernel.bring(&keys, self.core.desired());
-                self.tell_outcome(outcome);
+                let outcome = self.kernel.sync_services(&keys, self.core.desired());
+                self.report_outcome(outcome);
             }
-            if lead {
+            if updates_marks {
                 self.set_marks();
             }
         }
@@ -101,17 +102,17 @@ impl Balancer {
     /// Schedules a retry if the kernel has refused something.
     pub(crate) fn schedule_retry(&mut self) {
         if !self.kernel.has_refused() {
-            self.upkeep.refused.reset();
-        } else if self.upkeep.refused.at().is_none() {
-            self.upkeep.refused.schedule();
+            self.maintenance.refused.reset();
+        } else if self.maintenance.refused.at().is_none() {
+            self.maintenance.refused.schedule();
         }
     }
 
     /// Retries what the kernel refused.
     pub(crate) fn retry_refused(&mut self) {
-        self.upkeep.refused.cancel();
+        self.maintenance.refused.cancel();
         let outcome = self.kernel.retry_refused(self.core.desired());
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     /// Checks the table for changes by others.
@@ -119,11 +120,11 @@ impl Balancer {
         self.set_marks();
         let outcome = self.kernel.check_drift(self.core.desired());
         let wait = if self.kernel.is_checking_drift() { COMPARE_PAUSE } else { COMPARE_INTERVAL };
-        self.upkeep.compare_at = Some(now().mono + wait);
-        self.tell_outcome(outcome);
+        self.maintenance.compare_at = Some(now().mono + wait);
+        self.report_outcome(outcome);
     }
 
-    /// `lvs_timeouts`. One that a reload has removed becomes what it was before.
+    /// Applies `lvs_timeouts`. A timeout that a reload has removed gets its original value back.
     pub(crate) fn set_timeouts(&mut self) {
         let lvs = &self.global.lvs;
         let seconds = |time: Option<Duration>| {
@@ -146,7 +147,7 @@ impl Balancer {
         }
         let [tcp, tcp_fin, udp] = wanted;
         let outcome = self.kernel.set_timeouts(Timeouts { tcp, tcp_fin, udp });
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     /// `lvs_sync_daemon` without an instance: both daemons run here. With an instance the failover
@@ -156,7 +157,7 @@ impl Balancer {
         let theirs = daemons.is_empty() && self.global.vrrp.lvs_sync_daemon.is_some();
         let ours = (were_ours && !theirs) || !daemons.is_empty();
         let outcome = self.kernel.set_daemons(ours.then_some(daemons));
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
     }
 
     pub(crate) fn wanted_daemons(&self) -> Vec<SyncDaemon> {
@@ -180,7 +181,7 @@ impl Balancer {
         if draining.is_empty() {
             return;
         }
-        self.count_again();
+        self.schedule_count();
         let open = self.kernel.is_open();
         if !open && (self.ipvs.was_open || self.ipvs.problem.is_none()) {
             return;
@@ -210,12 +211,12 @@ impl Balancer {
     }
 
     /// Schedules the next connection count.
-    pub(crate) fn count_again(&mut self) {
-        self.upkeep.count_by(now().mono + COUNT_INTERVAL);
+    pub(crate) fn schedule_count(&mut self) {
+        self.maintenance.count_by(now().mono + COUNT_INTERVAL);
     }
 
     /// Logs and records the result of an update.
-    pub(crate) fn tell_outcome(&mut self, mut outcome: Outcome) {
+    pub(crate) fn report_outcome(&mut self, mut outcome: Outcome) {
         for text in outcome.take_refused() {
             self.frame.note(Severity::Error, None, "kernel-refused", format!("IPVS: {text}"), None);
         }
@@ -225,23 +226,23 @@ impl Balancer {
             self.frame.note(Severity::Warning, None, "repaired", text, Some(hint));
         }
         if !outcome.adopted.is_empty() && !self.store.resumed {
-            let many = outcome.adopted.len();
-            let (subject, verb) = if many == 1 { ("service", "is") } else { ("services", "are") };
-            let text = format!("IPVS: {many} existing {subject} {verb} now managed by Standfast");
+            let count = outcome.adopted.len();
+            let (subject, verb) = if count == 1 { ("service", "is") } else { ("services", "are") };
+            let text = format!("IPVS: {count} existing {subject} {verb} now managed by Standfast");
             self.frame.note(Severity::Info, None, "adopted", text, None);
         }
-        self.upkeep.has_adopted |= !outcome.adopted.is_empty();
+        self.maintenance.has_adopted |= !outcome.adopted.is_empty();
         if let Some(error) = outcome.lost {
             self.lose_ipvs(&error);
         }
     }
 
-    /// Warns of unknown servers in services that were taken over, once it is known what the names stand for.
-    pub(crate) fn tell_strays(&mut self) {
-        if !self.upkeep.has_adopted || self.core.awaits_names() {
+    /// Warns of unknown servers in services that were taken over, once all names are resolved.
+    pub(crate) fn report_strays(&mut self) {
+        if !self.maintenance.has_adopted || self.core.awaits_names() {
             return;
         }
-        self.upkeep.has_adopted = false;
+        self.maintenance.has_adopted = false;
         let strays: Vec<String> =
             self.kernel.strays().map(|(key, at)| format!("{at} of {key}")).collect();
         if strays.is_empty() {
@@ -261,7 +262,7 @@ impl Balancer {
     pub(crate) fn clear_table(&mut self) -> bool {
         let mut problem = None;
         for pause in LAST_ATTEMPTS {
-            if !self.kernel.holds_something() {
+            if !self.kernel.has_services() {
                 return true;
             }
             std::thread::sleep(pause);
@@ -274,10 +275,10 @@ impl Balancer {
                     }
                 }
             }
-            let outcome = self.kernel.bring_all(&Table::new());
-            self.tell_outcome(outcome);
+            let outcome = self.kernel.sync_all(&Table::new());
+            self.report_outcome(outcome);
         }
-        if !self.kernel.holds_something() {
+        if !self.kernel.has_services() {
             return true;
         }
         let problem = problem.or_else(|| self.kernel.refusals().into_iter().next());
@@ -296,9 +297,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_again_and_again_does_not_put_off_the_count() {
-        let mut upkeep = Upkeep::new();
-        (1..9).map(Duration::from_secs).for_each(|at| upkeep.count_by(at));
-        assert_eq!(upkeep.poll_timeout(), Some(Duration::from_secs(1)));
+    fn repeated_scheduling_does_not_postpone_the_count() {
+        let mut maintenance = Maintenance::new();
+        (1..9).map(Duration::from_secs).for_each(|at| maintenance.count_by(at));
+        assert_eq!(maintenance.poll_timeout(), Some(Duration::from_secs(1)));
     }
 }
