@@ -115,8 +115,8 @@ impl Announcements {
     }
 }
 
-/// The interfaces by whose hardware addresses neighbours may know the addresses of a link. Answers from a VMAC's address
-/// leave by the interface below, whose ARP requests name that address as their sender.
+/// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
+/// VMAC's address leave through its parent, whose ARP requests name that address as their sender.
 pub(crate) fn speakers<'k>(
     link: &'k Link,
     kernel: &'k KernelState,

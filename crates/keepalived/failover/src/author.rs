@@ -7,7 +7,7 @@ use std::fs;
 
 use sys::process::name_of;
 
-/// Maximum number of descriptors that are looked at: the caller has more to do.
+/// Maximum number of descriptors to inspect, because this runs on the timing thread.
 const MOST_DESCRIPTORS: usize = 4096;
 /// `NETLINK_ROUTE`, as /proc/net/netlink shows it.
 const ROUTE: &str = "0";
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn a_port_belongs_to_the_process_that_has_its_socket() {
-        // No process has this id, so that nobody else has the port.
+        // No process has this id, so no other socket uses the port.
         const PORT: u32 = 1 << 30;
         let own = std::process::id();
         assert!(!has_port(own, PORT));

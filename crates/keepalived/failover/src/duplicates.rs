@@ -19,19 +19,19 @@ use vrrp::{Event, EventKind, Family, Now, RouterSnapshot, State, Time};
 use crate::kernel::Owner;
 use crate::role::Role;
 
-/// The interval of questions.
+/// The interval between ARP probes.
 const AGAIN: Duration = Duration::from_secs(3);
-/// How long answers are awaited.
+/// How long to wait for replies.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a router is asked after its last advert or answer. The engine tells of the same trouble only every five minutes.
+/// How long a router is probed after its last advert or reply. The engine repeats an event only every five minutes.
 const SUSPICION: Duration = Duration::from_secs(320);
-/// So many equal results in a row count: a former master keeps its addresses for a moment, and a frame may be lost.
+/// Equal results in a row that change a verdict: a former master keeps its addresses briefly, and a frame may be lost.
 const AGREEING: u8 = 2;
 /// Limits for the broadcasts that forged adverts can cause: routers, and addresses for each.
 const SUSPECTS: usize = 16;
 const ADDRESSES: usize = 4;
 
-/// A router whose advert did not fit.
+/// A router that sent a mismatched advert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Suspect {
     instance: String,
@@ -39,7 +39,7 @@ pub(crate) struct Suspect {
     /// What was wrong with the advert.
     sign: String,
     hint: Option<String>,
-    /// The virtual IP that it has, and since when that is known.
+    /// The virtual IP that it holds, and when that was detected.
     holds: Option<(Ipv4Addr, Timestamp)>,
 }
 
@@ -51,7 +51,7 @@ struct Case {
     doubts: u8,
 }
 
-/// What is asked about one suspect.
+/// The parameters for probing one suspect.
 #[derive(Debug)]
 struct Inquiry {
     instance: String,
@@ -71,11 +71,11 @@ impl Inquiry {
         probes.chain([Question { sender: self.own, target: self.suspect }]).collect()
     }
 
-    /// The virtual IP for which the suspect answers.
+    /// The virtual IP for which the suspect replies.
     fn held(&self, answers: &[Answer]) -> Option<Ipv4Addr> {
         let is_its = |mac: [u8; 6]| {
             (mac == self.virtual_mac || answers.contains(&(self.suspect, mac)))
-                // The network of a cloud may answer for every address, ours too.
+                // A cloud network may reply for every address, including ours.
                 && !answers.contains(&(self.own, mac))
         };
         let is_held = |ip: &Ipv4Addr| answers.iter().any(|&(it, mac)| it == *ip && is_its(mac));
@@ -83,20 +83,20 @@ impl Inquiry {
     }
 }
 
-/// The virtual IP that a suspect has, for each inquiry that has a result.
+/// For each probe with a result: the virtual IP that the suspect holds.
 type Results = Vec<(Option<Ipv4Addr>, Inquiry)>;
 
 /// The routers that have our virtual IPs, or may have them.
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
     cases: Vec<Case>,
-    /// The thread that asks.
+    /// The running probe thread.
     asking: Option<Receiver<Results>>,
     again: Option<Time>,
 }
 
 impl Duplicates {
-    /// Goes on with the suspects of an earlier process.
+    /// Resumes with the suspects of an earlier process.
     pub(crate) fn resume(suspects: &[Suspect], now: Time) -> Self {
         let mut resumed = Self::default();
         suspects.iter().for_each(|it| resumed.suspect(it.clone(), now));
@@ -107,7 +107,7 @@ impl Duplicates {
         self.again
     }
 
-    /// Those of a router.
+    /// The confirmed duplicates of a router.
     pub(crate) fn of(&self, router: &RouterSnapshot) -> Vec<Duplicate> {
         let suspects = self.cases.iter().map(|it| &it.suspect);
         let shown = |it: &Suspect| {
@@ -142,7 +142,7 @@ impl Duplicates {
         self.cases.push(Case { suspect, until, doubts: 0 });
     }
 
-    /// Takes a result. Returns the suspect if the verdict on it has changed.
+    /// Records a result. Returns the suspect if its verdict has changed.
     fn learn(&mut self, inquiry: &Inquiry, held: Option<Ipv4Addr>, now: Now) -> Option<Suspect> {
         let case = self.case(&inquiry.instance, inquiry.suspect)?;
         if held.is_some() {
@@ -170,7 +170,7 @@ fn v4(address: IpAddr) -> Option<Ipv4Addr> {
     }
 }
 
-/// Asks on one interface after the other. Where that fails there is no result.
+/// Probes one interface after the other. An interface with an error yields no result.
 fn ask(mut inquiries: Vec<Inquiry>) -> Results {
     let mut results = Vec::new();
     while let Some(&Inquiry { ifindex, mac, .. }) = inquiries.first() {

@@ -29,7 +29,6 @@ impl ExtraAnnouncements {
         self.queue.insert((now + period, router));
     }
 
-    /// No more.
     pub(crate) fn end(&mut self, router: RouterId) {
         if let Some((at, _)) = self.of.remove(&router) {
             self.queue.remove(&(at, router));

@@ -19,7 +19,7 @@ use crate::vmac;
 #[derive(Debug, Default)]
 pub(crate) struct Firewall {
     table: Option<(NftablesOptions, Nftables)>,
-    /// The VMACs that they are for.
+    /// The VMACs that the rules cover.
     vmacs: BTreeSet<Vmac>,
     /// The addresses that this node drains, each on its VMAC.
     drained: BTreeSet<Closed>,
@@ -28,11 +28,11 @@ pub(crate) struct Firewall {
     /// The last error, so that it is logged once.
     complaint: Option<String>,
     told_iptables: bool,
-    /// The configuration has addresses that are closed while they are held.
+    /// The configuration has addresses that are blocked while they are held.
     closes: bool,
     /// Rules of an earlier process were removed or replaced.
     has_begun: bool,
-    /// How many more removals by others are repaired at once.
+    /// Limits how often removed rules are restored immediately.
     budget: Budget,
     told_rival: bool,
 }
@@ -42,7 +42,8 @@ impl Firewall {
     /// succeeded.
     pub(crate) fn sync(&mut self, model: &Model, kernel: &KernelState) -> bool {
         let mut wanted = wanted(model, kernel);
-        // One that is configured no more keeps its rules until it is removed: it is about to leave its groups.
+        // A VMAC that is no longer configured keeps its rules until it is removed, because it is about to leave its
+        // groups.
         let configured: BTreeSet<u32> = wanted.vmacs.iter().map(|it| it.ifindex).collect();
         let stays =
             |it: &&Vmac| kernel.link_at(it.ifindex).is_some() && !configured.contains(&it.ifindex);
@@ -131,7 +132,7 @@ impl Firewall {
         true
     }
 
-    /// Whether somebody has removed our rules.
+    /// Whether another program has removed our rules.
     pub(crate) fn was_removed(&mut self) -> bool {
         let name = self.table.as_ref().map_or("", |(options, _)| options.table.as_str());
         let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
@@ -144,8 +145,8 @@ impl Firewall {
         }
     }
 
-    /// Tells of a removal, and returns whether it is to be repaired at once. Two daemons with the same table would
-    /// replace each other's without end.
+    /// Logs a removal, and returns whether to repair it immediately. Two daemons with the same table would otherwise
+    /// replace each other's rules endlessly.
     pub(crate) fn repairs_at_once(&mut self, now: Time) -> bool {
         let at_once = self.budget.take(now);
         if at_once {
@@ -192,7 +193,7 @@ impl Firewall {
     }
 }
 
-/// Removes the rules of a daemon that was killed: they would go on dropping what is sent to the addresses.
+/// Removes the rules of a killed daemon, which would keep dropping traffic to the addresses.
 fn remove_leftovers(options: NftablesOptions) {
     let removed = Nftables::<Wanted>::open(options).and_then(|mut table| table.remove_leftovers());
     if let Err(error) = removed {
@@ -234,7 +235,7 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     out
 }
 
-/// Whether what is sent to the addresses of an instance is dropped.
+/// Whether traffic to an instance's addresses is dropped (`no_accept`).
 pub(crate) fn is_closed(instance: &Instance) -> bool {
     !instance.accept && !instance.is_owner()
 }
@@ -333,7 +334,7 @@ mod tests {
         let vmacs = wanted(&model("", &format!(" use_vmac v51\n{VIPS}")), &kernel()).vmacs;
         let vmacs: Vec<_> = vmacs.iter().map(|v| (v.family, v.ifindex, v.parent)).collect();
         assert_eq!(vmacs, [(Family::V6, 3, 1)]);
-        // Not yet there.
+        // The VMAC does not exist yet.
         let missing = wanted(&model("", &format!(" use_vmac other\n{VIPS}")), &kernel());
         assert_eq!(missing, Wanted::default());
     }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use vrrp::{InterfaceId, TrackKind, TrackerId};
 
-/// The assigned ids.
 #[derive(Debug, Default)]
 pub(crate) struct Ids {
     interfaces: HashMap<String, InterfaceId>,
@@ -13,7 +12,6 @@ pub(crate) struct Ids {
 }
 
 impl Ids {
-    /// The id of an interface.
     pub(crate) fn interface(&mut self, name: &str) -> InterfaceId {
         if let Some(id) = self.interfaces.get(name) {
             return *id;
@@ -24,12 +22,10 @@ impl Ids {
         id
     }
 
-    /// The interface name of an id.
     pub(crate) fn interface_name(&self, id: InterfaceId) -> Option<&str> {
         self.interface_names.get(id.0 as usize).map(String::as_str)
     }
 
-    /// The id of a tracked object.
     pub(crate) fn tracker(&mut self, kind: TrackKind, name: &str) -> TrackerId {
         let key = (kind, name.to_owned());
         if let Some(id) = self.trackers.get(&key) {

@@ -41,7 +41,7 @@ impl Interfaces {
         self.delays = delays;
     }
 
-    /// Takes over what an earlier process has reported last: a change since then still has to last for its delay.
+    /// Restores the states that an earlier process reported last, so that a change since then is delayed too.
     pub(crate) fn recall(&mut self, told: impl Fn(&str) -> Option<bool>) {
         for (name, watched) in &mut self.watched {
             if self.delays.contains_key(name) {

@@ -48,25 +48,25 @@ use self::sending::{Job, Removal};
 pub(crate) enum Owner {
     /// Held from start to stop.
     Static,
-    /// What the routers are told of (`announce_instance`).
+    /// The addresses of `announce_instance` blocks that are announced.
     Announced,
     /// Held while the router is MASTER.
     Router(RouterId),
 }
 
-/// Something to tell.
+/// An event to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KernelNotice {
     /// The kernel refused a request; it is retried.
     Refused { owner: Owner, text: String, error: String },
     /// A request that was refused before has succeeded.
     Set { owner: Owner, text: String },
-    /// A held IPv6 address had failed duplicate address detection, and was set anew.
+    /// A held IPv6 address failed duplicate address detection, and was added again.
     Duplicate { owner: Owner, ip: IpAddr },
     /// A removal failed; it is retried.
     Stays { owner: Owner, text: String, error: String },
-    /// Another program removed something of ours; it is restored at once, or later if rate-limited
-    /// (`slowed`). `by`: the process that did it, if the kernel tells.
+    /// Another program removed one of our objects; it is restored at once, or later if rate-limited (`slowed`). `by`:
+    /// the netlink port of that program, if the kernel reports it.
     Removed { owner: Owner, text: String, times: u32, slowed: bool, by: Option<u32> },
 }
 
@@ -75,10 +75,10 @@ pub(crate) struct KernelState {
     kernel: Box<dyn Kernel>,
     links: HashMap<u32, Link>,
     names: HashMap<String, u32>,
-    /// Names that the configuration gives to interfaces of ours, and that other interfaces have.
+    /// Names that the configuration gives to our interfaces, but that foreign interfaces have.
     foreign: HashSet<String>,
     addresses: Addresses,
-    /// In order, static objects first: that decides which address begins a subnet, and which of two routes is used.
+    /// Ordered, static objects first: that decides a subnet's primary address, and which of two routes is used.
     slots: BTreeMap<Owner, Slot>,
     /// Held objects by key, with their owners.
     held: HashMap<Key, Vec<(Owner, usize)>>,
@@ -89,11 +89,11 @@ pub(crate) struct KernelState {
     removals: BTreeMap<u64, Removal>,
     last_removal: u64,
     goals: Goals,
-    /// An owner that holds has got other objects since the last batch.
+    /// The objects of a holding owner were redefined since the last batch.
     redefined: bool,
     /// The result of [`Self::addresses_to_close`] may have changed.
     moved: bool,
-    /// It may have lost some, which can wait for the last batch.
+    /// That result may have lost addresses, which can wait for the last batch.
     left: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
@@ -101,13 +101,13 @@ pub(crate) struct KernelState {
     hops_changed: bool,
     /// Changes that may have removed routes implicitly.
     disrupted: BTreeSet<Disrupted>,
-    /// Interfaces on which an address of the machine stands behind one of ours.
+    /// Interfaces on which an address of the machine is secondary to one of ours.
     overtaken: BTreeSet<u32>,
-    /// The machine's own addresses that are the first of their subnets, or were so before they went.
+    /// The machine's own primary addresses, including removed ones.
     first: HashMap<Subnet, IpAddr>,
-    /// Addresses that we are about to remove, and that are the first of their subnets.
+    /// Primary addresses that we are about to remove.
     first_leaving: HashMap<Subnet, IpAddr>,
-    /// Subnets that have lost their first address while a VMAC of the interface kept one.
+    /// Subnets that lost their primary address while a VMAC of the interface kept one.
     left_to_vmacs: HashSet<Subnet>,
     /// IPv6 addresses that have failed duplicate address detection. Some may be gone since.
     duplicates: HashMap<Key, netlink::Address>,
@@ -194,13 +194,11 @@ impl KernelState {
         self.names.get(name).copied().filter(|_| !self.foreign.contains(name))
     }
 
-    /// Sets the names that stand for no interface, because another one than ours has them: no address of ours may
-    /// get there.
+    /// Sets the names of foreign interfaces, which lookups ignore so that none of our addresses is added there.
     pub(crate) fn set_foreign(&mut self, names: HashSet<String>) {
         self.foreign = names;
     }
 
-    /// All interfaces.
     pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
         self.links.values()
     }
@@ -215,11 +213,8 @@ impl KernelState {
         self.links.get(&index)
     }
 
-    /// Reads these interfaces, which we have just created. Others are left to the monitor: a change that was
-    /// known before its event would be no news, and nobody would act on it.
-    ///
-    /// # Errors
-    /// The kernel did not answer.
+    /// Reads these interfaces, which we have just created. Others are left to the monitor: if a change were known
+    /// before its event, the event would look redundant and be ignored.
     pub(crate) fn read_links(&mut self, names: &[&str]) -> Result<(), KernelError> {
         for name in names {
             if let Some(link) = self.kernel.link(name)? {
@@ -242,8 +237,8 @@ impl KernelState {
         self.addresses.has(ip)
     }
 
-    /// Whether the kernel takes packets for this address that arrive on `interface`. It does not before duplicate address
-    /// detection has succeeded, nor for an address of another VRF.
+    /// Whether the kernel accepts packets for this address that arrive on `interface`. It does not before duplicate
+    /// address detection has succeeded, nor for an address of another VRF.
     pub(crate) fn receives_at(&self, ip: IpAddr, interface: Option<&str>) -> bool {
         use netlink::AddressFlags;
         let vrf = interface.and_then(|name| self.table_of(self.index_of(name)?));
@@ -332,7 +327,7 @@ impl KernelState {
     pub(crate) fn address_added(&mut self, address: netlink::Address, now: Time) {
         self.retry_now = true;
         self.marks |= address.proto != 0;
-        // We have removed it since: the notification of that follows.
+        // We have removed it since, and that notification follows.
         if self.expects_removal(Key::of_address(&address), now) {
             return;
         }

@@ -14,10 +14,9 @@ use crate::store::Store;
 use crate::sync_daemon::open_ipvs;
 use crate::vmac::Devices;
 
-/// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
-/// knows of them, the packet filter's rules, the VMACs, and the synchronisation daemon of an instance. The
-/// supervisor calls this when no process of the role does it: another node has them by now.
-/// `keep_addresses`: addresses, routes, rules and VMACs stay.
+/// Removes the virtual addresses, routes and rules of a configuration and of the state store from the kernel, and also
+/// the firewall rules, the VMACs and an instance's sync daemon. The supervisor calls this when no role process can:
+/// another node has taken over by then. With `keep_addresses`, addresses, routes, rules and VMACs stay.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
@@ -68,7 +67,7 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     Ok(())
 }
 
-/// The module is not loaded for this: without it no daemon runs.
+/// Does not load the IPVS module: without it, no daemon can be running.
 fn stop_sync_daemon(namespace: Option<&str>) -> Result<(), OpenError> {
     Ok(open_ipvs(namespace, false)?.stop_daemons()?)
 }

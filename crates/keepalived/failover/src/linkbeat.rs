@@ -13,16 +13,16 @@ use sys::queue;
 
 use crate::role::Role;
 
-/// Between two questions; as Keepalived.
+/// The polling interval, as in Keepalived.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Interfaces, and how their drivers are to be asked.
+/// Interfaces, and the method for polling their drivers.
 type Asked = BTreeMap<String, Option<Method>>;
 
-/// Interfaces that have lost their link, or have it again, since the last round of questions.
+/// Interfaces whose link state has changed since the last poll, with the new state.
 type News = Vec<(String, bool)>;
 
-/// What the drivers say.
+/// The link states that drivers report.
 #[derive(Debug, Default)]
 pub(crate) struct Linkbeat {
     asked: Asked,
@@ -30,15 +30,15 @@ pub(crate) struct Linkbeat {
     without_link: HashSet<String>,
 }
 
-/// The thread, which ends with this.
+/// The polling thread, which ends when this is dropped.
 #[derive(Debug)]
 struct Thread {
-    /// What it is to ask for.
+    /// Sends the interfaces to poll.
     lists: Sender<Asked>,
     told: queue::Receiver<News>,
 }
 
-/// The interfaces whose drivers a configuration wants to be asked.
+/// The interfaces that a configuration wants polled.
 fn asked(model: &Model) -> Asked {
     let mut asked = Asked::new();
     if model.global.linkbeat_polling {
@@ -58,7 +58,7 @@ fn asked(model: &Model) -> Asked {
     asked
 }
 
-/// The thread: tells of interfaces that have lost their link, and that have it again.
+/// The thread's loop: reports interfaces that lose or regain their link.
 fn ask(
     lists: &Receiver<Asked>,
     mut without_link: HashSet<String>,
@@ -78,7 +78,7 @@ fn ask(
         }
         let mut news = News::new();
         for (name, method) in &asked {
-            // Of one that does not exist the kernel tells.
+            // Netlink reports missing interfaces.
             let is_linked = has_link(name, *method).unwrap_or(true);
             let is_news = if is_linked {
                 without_link.remove(name)
@@ -96,14 +96,14 @@ fn ask(
 }
 
 impl Linkbeat {
-    /// An interface that was down for an earlier process has no link until its driver says so: the kernel may
-    /// have taken it for running all the time.
+    /// An interface that was down in an earlier process counts as down until its driver reports a link: the kernel may
+    /// have shown it as running all the time.
     pub(crate) fn recall(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
         let without_link = asked(model).into_keys().filter(|name| was_down(name)).collect();
         Self { without_link, ..Self::default() }
     }
 
-    /// Whether the driver says that there is no link.
+    /// Whether the driver reports no link.
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         self.without_link.contains(name)
     }
@@ -209,7 +209,7 @@ mod tests {
         let model = model("", " linkbeat_use_polling");
         let recalled = Linkbeat::recall(&model, |_| true);
         assert!(recalled.is_lost("eth0"));
-        assert!(!recalled.is_lost("eth1"), "nobody asks its driver");
+        assert!(!recalled.is_lost("eth1"), "eth1 is not polled");
         let (lists, list) = channel();
         lists.send(asked(&model)).unwrap();
         drop(lists);
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn changes_are_told_once() {
-        // What the driver of eth0 says, one after the other; nobody knows eth1.
+        // The successive results for eth0; eth1 does not exist.
         let answers = Mutex::new(vec![true, true, false, false, true].into_iter());
         let (lists, list) = channel();
         lists.send(Asked::from([("eth0".to_owned(), None), ("eth1".to_owned(), None)])).unwrap();
@@ -233,7 +233,7 @@ mod tests {
             }
             let answer = answers.lock().unwrap().next();
             if answer.is_none() {
-                // The role ends.
+                // Stop the thread.
                 lists.lock().unwrap().take();
             }
             Ok(answer.unwrap_or(true))

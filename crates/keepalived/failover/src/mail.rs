@@ -1,4 +1,4 @@
-//! Mail about instances and groups (`smtp_alert`): which changes are mailed, and the queue.
+//! Selects the state changes of instances and groups that send an e-mail (`smtp_alert`).
 
 use std::collections::HashSet;
 
@@ -16,7 +16,6 @@ pub(crate) struct Alerts {
 }
 
 impl Alerts {
-    /// As the model configures them.
     pub(crate) fn of(model: &Model) -> Self {
         let instances = model.vrrp.iter().filter(|i| i.smtp_alert);
         let groups = model.sync_groups.iter().filter(|g| g.smtp_alert);
@@ -38,7 +37,7 @@ impl Alerts {
         self
     }
 
-    /// Whether anybody gets mail.
+    /// Whether any instance or group has alerts.
     pub(crate) fn any(&self) -> bool {
         !self.instances.is_empty() || !self.groups.is_empty()
     }
@@ -111,7 +110,7 @@ mod tests {
     fn what_a_reload_removes_has_its_last_word() {
         let (a, b) = (instance("A", 1, "smtp_alert"), instance("B", 2, "smtp_alert"));
         let old = Alerts::of(&model(&format!("}}\n{a}{b}")));
-        // A goes, B no longer asks.
+        // A is removed, and B loses `smtp_alert`.
         let new = model(&format!("}}\n{}", instance("B", 2, "")));
         let alerts = Alerts::of(&new).with_removed_of(&old, &new);
         assert!(alerts.alert(&entered("A", NotifyKind::Deleted)).is_some());

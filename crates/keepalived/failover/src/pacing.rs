@@ -26,7 +26,7 @@ pub(crate) struct Frame {
     pub(crate) address: IpAddr,
     /// The whole frame, link header included; shared by the repetitions.
     pub(crate) bytes: Rc<[u8]>,
-    /// How often it may still be [put back](Pacer::put_back); set by [`Pacer::push`].
+    /// The remaining number of [retries](Pacer::put_back); set by [`Pacer::push`].
     pub(crate) retries: u8,
 }
 
@@ -53,7 +53,7 @@ pub(crate) enum Lane {
 struct Queue {
     gap: Duration,
     turns: VecDeque<(u32, IpAddr)>,
-    /// For each of `turns`: its frame, and how often that is still to be sent.
+    /// For each key in `turns`: its frame, and the remaining repetitions.
     waiting: HashMap<(u32, IpAddr), (Frame, u32)>,
     next: Time,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Pacer {
     refused: Queue,
 }
 
-/// Maximum number of times that a frame is still to be sent.
+/// Maximum number of pending repetitions of a frame.
 const MOST_REPETITIONS: u32 = 1000;
 
 /// Maximum number of frames per call, so that timers are not delayed.
@@ -97,7 +97,7 @@ impl Pacer {
         }
         let left = match queue.waiting.get(&key) {
             Some((_, left)) if queue.gap.is_zero() => repeat.saturating_add(*left),
-            // More may be asked for than the pace allows: it must not pile up.
+            // Requests may arrive faster than the rate limit allows, and must not accumulate.
             Some((_, left)) => repeat.max(*left),
             None => {
                 queue.turns.push_back(key);
@@ -107,7 +107,7 @@ impl Pacer {
         queue.waiting.insert(key, (frame, left.min(MOST_REPETITIONS)));
     }
 
-    /// Queues a frame again for which the kernel had no room; once, however many of its repetitions were refused.
+    /// Queues a retry of a frame that the kernel had no room for: one, however many repetitions were refused.
     pub(crate) fn put_back(&mut self, frame: &Frame, now: Time) {
         let Some(retries) = frame.retries.checked_sub(1) else { return };
         let (queue, key) = (&mut self.refused, (frame.ifindex, frame.address));
@@ -119,7 +119,7 @@ impl Pacer {
         }
     }
 
-    /// Drops queued frames that `wrong` selects, because their address was removed.
+    /// Drops the queued frames that match, because their address was removed.
     pub(crate) fn retract(&mut self, mut wrong: impl FnMut(&Frame) -> bool) {
         for Queue { turns, waiting, .. } in self.queues.values_mut().chain([&mut self.refused]) {
             waiting.retain(|_, (frame, _)| !wrong(frame));
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(sent, [1, 2, 1, 2]);
     }
 
-    /// Puts back all that is due; returns how many frames that were.
+    /// Puts back all due frames, and returns their number.
     fn refuse(pacer: &mut Pacer, millis: u64) -> usize {
         let (mut out, now) = (Vec::new(), Time::from_millis(millis));
         pacer.take_due(now, &mut out);

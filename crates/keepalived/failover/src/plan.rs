@@ -23,7 +23,6 @@ use crate::scripts::{Scripts, worker_config};
 /// The settings of all parts of the role.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// For the engine.
     pub(crate) engine: vrrp::Config,
     /// For each virtual router, in the engine's order.
     pub(crate) routers: Vec<RouterPlan>,
@@ -31,17 +30,14 @@ pub(crate) struct Plan {
     pub(crate) places: HashMap<String, usize>,
     /// The source addresses that routers are configured with.
     pub(crate) sources: HashSet<IpAddr>,
-    /// For each sync group.
     pub(crate) groups: Vec<GroupPlan>,
     /// For each `announce_instance`.
     pub(crate) announcements: Vec<anycast::Settings>,
     /// Addresses, routes and rules held from start to stop.
     pub(crate) statics: Holding,
-    /// For the worker.
     pub(crate) worker: WorkerConfig,
     /// The tracked scripts that the worker does not get, and why they cannot be run.
     pub(crate) unrunnable: Vec<(String, &'static str)>,
-    /// BFD sessions.
     pub(crate) sessions: Vec<BfdInstance>,
     /// The interfaces in use, with the instances and sync groups that cannot work without them.
     pub(crate) interfaces: Vec<(String, Vec<String>)>,
@@ -60,19 +56,16 @@ pub(crate) struct Plan {
 pub(crate) struct Holding {
     /// Addresses, advertised ones first.
     pub(crate) addresses: Vec<Address>,
-    /// Number of advertised addresses.
     pub(crate) advertised: usize,
-    /// Routes.
     pub(crate) routes: Vec<Route>,
-    /// Rules.
     pub(crate) rules: Vec<Rule>,
-    /// These are the static lines: what the machine has of them already stays at a stop.
+    /// These are the static objects: those that existed before the start stay at a stop.
     pub(crate) is_static: bool,
     /// The instance has priority 255.
     pub(crate) is_owner: bool,
-    /// What is sent to the addresses is dropped while they are held (`no_accept`).
+    /// Traffic to the addresses is dropped while they are held (`no_accept`).
     pub(crate) is_closed: bool,
-    /// The interface by which the instance speaks.
+    /// The instance's interface.
     pub(crate) interface: Option<String>,
 }
 
@@ -108,9 +101,9 @@ impl Holding {
     }
 }
 
-/// A link-local address for each VMAC that has other IPv6 addresses and none of this kind. Without one the kernel
-/// cannot ask for neighbours there, and drops what it has to forward to them. Like the MAC that it is made of, it
-/// is the same on all nodes, and only the MASTER uses it.
+/// A link-local address for each VMAC that has only other IPv6 addresses. Without one the kernel cannot solicit
+/// neighbours there, and drops the packets that it forwards to them. It is derived from the virtual MAC, so it is the
+/// same on all nodes, and only the MASTER uses it.
 fn link_locals(instance: &Instance) -> Vec<Address> {
     let is_local = |it: &Address| matches!(it.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
     let vrid = u16::from(instance.vrid.get());
@@ -134,13 +127,11 @@ fn link_locals(instance: &Instance) -> Vec<Address> {
 /// One virtual router.
 #[derive(Debug)]
 pub(crate) struct RouterPlan {
-    /// Its name.
     pub(crate) name: String,
-    /// What it speaks by if not by its interface: a VMAC, an ipvlan, a VRF.
+    /// The device that it sends through instead of its interface: a VMAC, an ipvlan or a VRF.
     pub(crate) transmit: Option<String>,
     /// Addresses, routes and rules to hold while MASTER.
     pub(crate) holding: Holding,
-    /// Its scripts.
     pub(crate) scripts: Scripts,
     /// The configured instance.
     pub(crate) model: Instance,
@@ -149,11 +140,8 @@ pub(crate) struct RouterPlan {
 /// One sync group.
 #[derive(Debug)]
 pub(crate) struct GroupPlan {
-    /// Its name.
     pub(crate) name: String,
-    /// Its scripts.
     pub(crate) scripts: Scripts,
-    /// `smtp_alert`.
     pub(crate) smtp_alert: bool,
 }
 
@@ -171,13 +159,12 @@ pub(crate) trait Machine {
     fn vrf_table(&self, interface: &str) -> Option<u32>;
     /// Whether the machine has a configured source address.
     fn has_address(&self, address: IpAddr) -> bool;
-    /// Whether a virtual address was there before a router held it, or is a static one too.
+    /// Whether a virtual address existed before a router held it, or is also a static one.
     fn counts_as_own(&self, address: IpAddr) -> bool;
-    /// Whether it also takes packets for it that arrive on `interface`.
+    /// Whether the machine accepts packets for an address that arrive on `interface`.
     fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool;
 }
 
-/// Makes the plan.
 pub(crate) fn plan(
     model: &Model,
     ids: &mut Ids,
@@ -256,8 +243,8 @@ pub(crate) fn plan(
     plan
 }
 
-/// The kernel's changes that matter. Routes and rules do only where we have some: a routing daemon may change
-/// thousands in a second, and each address that is added brings one.
+/// The netlink groups to monitor. Routes and rules are included only if we have some: a routing daemon may change
+/// thousands a second, and each new address adds a route.
 pub(crate) fn monitored(model: &Model) -> Groups {
     let has_any = |routes: &[Route], rules: &[Rule]| !routes.is_empty() || !rules.is_empty();
     let is_routing = has_any(&model.static_routes, &model.static_rules)
@@ -332,9 +319,9 @@ fn adverts_draw_clients(instance: &Instance) -> bool {
         && instance.all_addresses().all(|address| address.device() == Some(device.name()))
 }
 
-/// Whether it does lasting harm if two nodes have an address for a moment. Duplicate address detection fails on the second
-/// node. On a VMAC both speak from the same hardware address, and switches send everything to the one that spoke last: the
-/// successor's next advert mends that, but only if it comes from that VMAC.
+/// Whether it does lasting harm if two nodes briefly have an address. Duplicate address detection fails on the second
+/// node. On a VMAC both use the same hardware address, and switches send everything to the last sender. The successor's
+/// next advert fixes that, but only if it is sent from that VMAC.
 fn is_exclusive(instance: &Instance, address: &Address) -> bool {
     let is_checked = !address.kernel.flags.contains(netlink::AddressFlags::NODAD);
     let speaking = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
@@ -342,7 +329,7 @@ fn is_exclusive(instance: &Instance, address: &Address) -> bool {
     address.vmac.as_deref().is_some_and(is_silent) || address.ip().is_ipv6() && is_checked
 }
 
-/// Says so if the MTU of an instance's interface is too small for its IPv6. A VMAC on it has none either.
+/// An error message if the MTU of an instance's interface is too small for IPv6. A VMAC on it has no IPv6 either.
 pub(crate) fn small_mtu(instance: &Instance, machine: &dyn Machine) -> Option<String> {
     let name = instance.interface.as_deref().filter(|_| instance.family == Family::V6)?;
     let is_small = machine.mtu(name)? < Link::IPV6_MTU;
@@ -351,7 +338,7 @@ pub(crate) fn small_mtu(instance: &Instance, machine: &dyn Machine) -> Option<St
 
 /// The source address for an instance's adverts, if it exists.
 pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
-    // A configured or made address would hide that there is no IPv6: the router would stay MASTER without its
+    // A configured or derived address would hide that there is no IPv6: the router would stay MASTER without its
     // addresses, and keep its sync group here.
     if small_mtu(instance, machine).is_some() {
         return None;
@@ -364,12 +351,12 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
         return Some(own.address);
     }
     match instance.source {
-        // Without `track_src_ip` a configured address is used even if it does not exist. Not with unicast:
-        // peers send their adverts there, and who does not hear them becomes a second MASTER.
+        // Without `track_src_ip` a configured address is used even if it does not exist. Not with unicast: peers send
+        // their adverts there, and a node that misses them becomes a second MASTER.
         Some(address) => {
             let is_unicast = instance.transport.is_unicast();
-            // Network managers remove the addresses of a dead link, and `dont_track_primary` says to go on then:
-            // a direct cable is dead because the peer is.
+            // Network managers remove the addresses of a dead link, and `dont_track_primary` means to continue then: a
+            // direct cable is dead because the peer is.
             let is_cut_off = instance.dont_track_primary
                 && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
             let must_hear = is_unicast && !is_cut_off && !instance.brings(address);
@@ -382,8 +369,8 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
         None => {
             let interface = instance.interface.as_deref();
             let own = interface.and_then(|name| machine.source(name, instance.family));
-            // An owner's virtual address may be the interface's only one, and is put back. But many write 255 for an
-            // address that floats: their machine has lost its routes with its own address.
+            // An owner's virtual address may be the interface's only one, and is restored. But priority 255 is often
+            // used for a floating address, and such a machine has lost its routes along with its own address.
             let owned = || {
                 let first = instance.vips.iter().map(Address::ip).find(IpAddr::is_ipv4);
                 let is_owner = instance.is_owner() && instance.family == Family::V4;
@@ -394,8 +381,8 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
     }
 }
 
-/// A VMAC speaks IPv6 also if the interface below has none, as in Keepalived 2.3: from the link-local address that
-/// RFC 4291 (appendix A) makes of that interface's MAC.
+/// As in Keepalived 2.3, a VMAC can send IPv6 even if its parent has none. The source is the link-local address that
+/// RFC 4291 (appendix A) derives from the parent's MAC.
 fn made_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
     let is_vmac = matches!(instance.own_device, Some(OwnDevice::Vmac { .. }));
     if !is_vmac || instance.vmac_xmit_base || instance.family != Family::V6 {
@@ -408,7 +395,7 @@ fn made_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
     Some(IpAddr::from(octets))
 }
 
-/// Puts the keys of `auth_hmac` that stand in files into their places.
+/// Fills in the `auth_hmac` keys that are stored in files.
 fn read_keys(auth: &mut Auth, instance: &Instance, outside: &Outside) -> Result<(), String> {
     let Auth::Hmac(hmac) = auth else { return Ok(()) };
     for (id, path) in &instance.key_files {
@@ -482,7 +469,7 @@ fn tracks(
             out.push(weighed(ids, TrackKind::Interface, item));
         }
     }
-    // The VMAC of an address has the carrier of the interface below it, whose weight counts all the same.
+    // The VMAC of an address has its parent's carrier, but the parent's weight still applies.
     let on_vmacs = instance.all_addresses().filter(|a| !a.no_track && a.vmac.is_some());
     for name in on_vmacs.filter_map(|a| a.dev.as_deref()).filter(|name| !primary.contains(name)) {
         if !out.iter().any(|it| it.name == name && it.weight.is_none() && !it.reverse) {
@@ -494,8 +481,8 @@ fn tracks(
     out
 }
 
-/// The interfaces without which a route leads nowhere. If its hops have different ones, those do not count, as in
-/// Keepalived: the kernel uses the other ways.
+/// The interfaces that a route needs. As in Keepalived, none is needed if its hops use different ones, because the
+/// kernel uses the remaining hops.
 fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
     let of_all = route.common_way().and_then(|hop| hop.interface.as_deref());
     of_all.into_iter().chain(route.vrf.as_deref())
@@ -516,7 +503,7 @@ fn other_tracks(tracks: &Tracks, ids: &mut Ids) -> Vec<Track> {
     out
 }
 
-/// Whether it means FAULT that a tracked interface is missing.
+/// Whether the loss of a tracked interface causes FAULT.
 fn is_needed(item: &Tracked) -> bool {
     item.weight.value == 0 && !item.weight.reverse
 }

@@ -25,15 +25,15 @@ pub(crate) fn of_event(event: &Event) -> Record {
     }
 }
 
-/// The routers that an event is about, as far as the journals of several nodes need them: who said
-/// something new in an advert, and who heard it at once.
+/// The routers that an event is about, for merging the journals of several nodes: the one that advertised a change, and
+/// the one that received it.
 pub(crate) fn routers(event: &Event, engine: &Engine) -> Routers {
     let speaks = matches!(event.kind, EventKind::Transition { .. } | EventKind::Yielding { .. });
     let peer = match event.kind {
         EventKind::MasterResigned { from, .. }
         | EventKind::OtherResigned { from }
         | EventKind::HigherPriority { from, .. } => Some(from),
-        // The first master after a start may have been one for a long time.
+        // The first master seen after a start may have been MASTER for a long time.
         EventKind::MasterChanged { from: Some(_), to, .. } => Some(to),
         EventKind::Yielded { successor, .. } => successor,
         _ => None,

@@ -134,7 +134,7 @@ fn instance(
             item(What::Address, index, text::address(address), is_excluded)
         })
         .collect();
-    // A session that has not come up yet holds nobody up, but is worth to be known.
+    // A BFD session that is not up yet does not block the router, but is shown.
     let is_unheard = |term: &&vrrp::Term| {
         let known = facts.trackers.get(term.kind, &term.name);
         term.kind == TrackKind::Bfd && known.is_some_and(|it| it.state == TrackerState::Unknown)

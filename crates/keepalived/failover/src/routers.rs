@@ -6,7 +6,7 @@ use vrrp::{Engine, RouterId};
 
 use crate::plan::{Plan, RouterPlan};
 
-/// The ids, and the places in the plan.
+/// Maps between router ids and indexes in the plan.
 #[derive(Debug)]
 pub(crate) struct Routers {
     /// In the plan's order.

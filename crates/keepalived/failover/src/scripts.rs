@@ -21,7 +21,6 @@ pub(crate) struct Scripts {
 }
 
 impl Scripts {
-    /// Resolves all of them.
     pub(crate) fn of(
         from: &NotifyScripts,
         resolver: &Resolver<'_>,
@@ -48,8 +47,7 @@ impl Scripts {
         out
     }
 
-    /// The scripts of a notification, in the order of their starts. `notify` has the change as
-    /// arguments.
+    /// The scripts for a notification, in start order. `notify` gets the change as arguments.
     pub(crate) fn of_kind(&self, kind: NotifyKind) -> Vec<NotifyScript> {
         // Changes of priorities are only written to FIFOs.
         let is_state = StateChange::Vrrp(kind).is_state();
@@ -129,7 +127,7 @@ mod tests {
 
     #[test]
     fn priorities_are_told_to_fifos_and_not_to_scripts() {
-        let commands = vec![(None, ScriptCommand::new("/bin/told"))];
+        let commands = vec![(None, ScriptCommand::new("/bin/any"))];
         let scripts = Scripts { commands, ..Scripts::default() };
         for kind in [NotifyKind::MasterPriority(9), NotifyKind::BackupPriority(9)] {
             assert!(scripts.of_kind(kind).is_empty());

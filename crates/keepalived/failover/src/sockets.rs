@@ -84,7 +84,7 @@ struct Open {
     receiver: Receiver,
     ifindex: Option<u32>,
     wanted: ReceiverSettings,
-    /// Its interface has forgotten the groups, which the socket believes to have joined.
+    /// The interface has lost the multicast groups that the socket joined.
     is_deaf: bool,
 }
 
@@ -231,14 +231,14 @@ impl Sockets {
         self.failed.get(&ReceiverKey::of(router, device.map(str::to_owned))).cloned()
     }
 
-    /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them anew.
+    /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them again.
     pub(crate) fn groups_lost(&mut self, ifindex: u32) {
         for open in self.open.values_mut().filter(|open| open.ifindex == Some(ifindex)) {
             open.is_deaf = true;
         }
     }
 
-    /// The same for all that the kernel does not list, after events were lost. Other sockets stay: adverts may wait in them.
+    /// Finds lost groups after netlink events were lost. Other sockets stay open, because they may hold adverts.
     pub(crate) fn check_groups(&mut self) {
         let joined = sys::memberships::all();
         for open in self.open.values_mut() {

@@ -53,17 +53,17 @@ pub(crate) struct GeneralData {
     pub(crate) reload_refused: Option<String>,
     /// Instances that are handed over because a proxy stops.
     pub(crate) departing: Vec<String>,
-    /// What each `announce_instance` is.
+    /// The state of each `announce_instance`.
     pub(crate) announcements: Vec<Standing>,
-    /// Addresses that somebody has removed, for which scripts have yet to be told MASTER again.
+    /// Addresses that another program has removed, for which the MASTER scripts must still run again.
     pub(crate) lost: BTreeSet<IpAddr>,
-    /// The interfaces of routes that name none.
+    /// The interfaces that the kernel chose for routes without one.
     pub(crate) ways: HopInterfaces,
-    /// When the delay of the start ends, or has ended.
+    /// The end of the startup delay.
     pub(crate) begins: Option<Time>,
-    /// Our interfaces that are left without IPv6, with what to tell.
+    /// Our interfaces that have no IPv6, with the error message.
     pub(crate) refused_ipv6: BTreeMap<String, String>,
-    /// The highest `all/rp_filter` that other interfaces have got from us, and that somebody has replaced since.
+    /// The highest `all/rp_filter` that we copied to other interfaces and that another program has replaced since.
     pub(crate) replaced_filter: Option<u32>,
     /// Routers that may be MASTER without sending adverts.
     pub(crate) suspects: Vec<Suspect>,
@@ -75,7 +75,7 @@ pub(crate) struct GeneralData {
 /// The data of the previous process.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousData {
-    /// There was one.
+    /// Whether there was a previous process.
     pub(crate) earlier: bool,
     pub(crate) routers: Vec<SavedRouter>,
     pub(crate) trackers: SavedTrackers,
@@ -83,7 +83,6 @@ pub(crate) struct PreviousData {
     pub(crate) backlog: Backlog,
 }
 
-/// The store.
 #[derive(Debug)]
 pub(crate) struct Store {
     store: role::Store,
@@ -92,7 +91,7 @@ pub(crate) struct Store {
     earlier: Earlier,
     /// Adverts sent since routers with authentication were saved.
     unsaved_adverts: u32,
-    /// During a reload: the routers before it, whose places the entries still have.
+    /// During a reload: the previous routers, whose indexes the entries still use.
     former: Option<Routers>,
 }
 
@@ -123,7 +122,7 @@ impl Store {
         self.put(ROUTERS, routers.into_iter().map(|(place, router)| (place as u32, router)));
     }
 
-    /// Saves when these adverts were sent, of routers that do not take their addresses back from another master.
+    /// Saves the send time of these adverts, for routers with `nopreempt`.
     pub(crate) fn put_adverts(
         &mut self,
         transmits: &[Transmit],
@@ -151,8 +150,7 @@ impl Store {
         };
         let events = events.iter().filter(|event| !rejected(&event.kind));
         let mut changed: BTreeSet<RouterId> = events.filter_map(|event| event.router).collect();
-        // Stamps and sequence numbers skip ahead after a restart, so that not each one must be
-        // saved.
+        // Timestamps and sequence numbers skip ahead after a restart, so they need not be saved each time.
         self.unsaved_adverts = self.unsaved_adverts.saturating_add(transmits.len() as u32);
         if self.unsaved_adverts >= KEEP_EVERY {
             self.unsaved_adverts = 0;
@@ -169,8 +167,8 @@ impl Store {
         }
     }
 
-    /// A reload begins. Until [`Self::put_all`] routers are saved at their `former` places, and new ones not at all: they
-    /// would overwrite others, and the next process would begin with the former configuration.
+    /// Starts a reload. Until [`Self::put_all`], routers are saved at their `former` indexes, and new ones not at all:
+    /// they would overwrite others, and the next process would start with the former configuration.
     pub(crate) fn hold_places(&mut self, former: Routers) {
         self.former = Some(former);
     }
@@ -179,7 +177,7 @@ impl Store {
     pub(crate) fn put_all(&mut self, engine: &Engine, routers: &Routers) {
         self.former = None;
         self.store.truncate(ROUTERS, routers.ids.len() as u32);
-        // Their places may have changed.
+        // The indexes may have changed.
         self.store.truncate(ADVERTS, 0);
         self.put_routers(saved(routers.ids.iter().copied(), engine, routers));
     }
@@ -189,24 +187,24 @@ impl Store {
         self.put(TRACKERS, [(0, trackers)]);
     }
 
-    /// Saves the BFD sessions: the next process goes on with them.
+    /// Saves the BFD sessions, which the next process resumes.
     pub(crate) fn put_sessions(&mut self, sessions: &[SavedSession]) {
         self.put(SESSIONS, [(0, sessions)]);
     }
 
-    /// Saves the scripts that wait.
+    /// Saves the pending scripts.
     pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
         if let Err(error) = backlog.save(&mut self.store) {
             log::warn!("state store: {error}");
         }
     }
 
-    /// Keeps more records.
+    /// Saves new records.
     pub(crate) fn add_records(&mut self, records: &[Record]) {
         self.put(RECORDS, records.iter().map(|record| ((record.seq % LATEST) as u32, record)));
     }
 
-    /// Keeps the latest of these records in place of all others.
+    /// Replaces all saved records with the latest of these.
     pub(crate) fn replace_records(&mut self, records: &Records) {
         self.store.truncate(RECORDS, 0);
         self.add_records(&records.after(records.last_number().saturating_sub(LATEST)));
@@ -222,7 +220,6 @@ impl Store {
         }
     }
 
-    /// The general data.
     pub(crate) fn kept(&self) -> &GeneralData {
         &self.kept
     }
@@ -268,7 +265,7 @@ fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
     routers
 }
 
-/// Reads a router. Another version may have causes of transitions that this one lacks: it goes on without that.
+/// Reads a router. If another version has saved an unknown cause, the last transition is dropped.
 fn router_of(bytes: &[u8]) -> Option<SavedRouter> {
     serde_json::from_slice(bytes).ok().or_else(|| {
         let mut router: serde_json::Value = serde_json::from_slice(bytes).ok()?;
@@ -277,8 +274,8 @@ fn router_of(bytes: &[u8]) -> Option<SavedRouter> {
     })
 }
 
-/// A router is saved at its events, and one that stays in FAULT has none when its reasons change. The engine would
-/// act on what it knew then, also for other routers that track the same.
+/// A router is saved at its events, and has none when only the reasons for its FAULT change. The engine would resume
+/// with outdated tracker states, also for other routers that track the same objects.
 fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
     let latest: HashMap<_, _> =
         trackers.iter().map(|(kind, name, it)| ((*kind, name.as_str()), it.state)).collect();
@@ -287,7 +284,7 @@ fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
             *state = latest.get(&(*kind, name.as_str())).copied().unwrap_or(*state);
         }
         if router.state == State::Fault {
-            // Its source address may have gone since, or a socket have failed. The first look at them ends this.
+            // Its source address or socket may have failed since. The first check of them clears this obstacle.
             router.obstacle.get_or_insert_with(|| "its link has not been checked yet".to_owned());
         }
     }

@@ -25,10 +25,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(5);
 /// Retry interval without IPVS in the kernel: each attempt runs modprobe.
 const RETRY_MISSING: Duration = Duration::from_secs(60);
-/// How long the role waits for the daemons to stop at the end. A busy kernel takes seconds, and nobody else
-/// would stop them.
+/// How long the role waits at exit for the daemons to stop. A busy kernel takes seconds, and no other process would
+/// stop them.
 const LAST_WAIT: Duration = Duration::from_secs(8);
-/// How long it is tried again if the kernel refuses to stop them.
+/// How long a stop is retried if the kernel refuses it.
 const LAST_STOP: Duration = Duration::from_secs(1);
 /// Maximum number of attempts in that time.
 const LAST_TRIES: u32 = 10;
@@ -43,16 +43,15 @@ type Trouble = Arc<Mutex<Option<String>>>;
 pub(crate) struct SyncDaemons {
     settings: Option<Settings>,
     thread: Option<Thread>,
-    /// The last order to the thread; `None` initially, when it has nothing to do.
+    /// The last command to the thread; `None` initially, when it has nothing to do.
     told: Option<SyncDaemon>,
-    /// [`Thread::ended`] of a thread that was told to stop.
+    /// [`Thread::ended`] of a thread that is stopping.
     ending: Option<Receiver<()>>,
     trouble: Trouble,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 struct Settings {
-    /// The instance.
     instance: String,
     /// The daemon for the MASTER state.
     master: SyncDaemon,
@@ -60,7 +59,7 @@ struct Settings {
 
 #[derive(Debug)]
 struct Thread {
-    /// What should run.
+    /// Sends the daemon that should run.
     orders: Sender<Option<SyncDaemon>>,
     /// Disconnected when the thread has ended.
     ended: Receiver<()>,
@@ -110,10 +109,10 @@ impl SyncDaemons {
         }
     }
 
-    /// Has the daemons stopped; [`Self::await_end`] waits for that.
+    /// Starts to stop the daemons; [`Self::await_end`] waits for that.
     pub(crate) fn stop(&mut self) {
         if let Some(Thread { orders, ended }) = self.thread.take() {
-            // Without settings ours are stopped: a running daemon belongs to somebody else.
+            // Without settings, ours are already stopped, and a running daemon belongs to another program.
             if self.settings.is_some() {
                 let _ = orders.send(None);
             }
@@ -218,11 +217,11 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
         }
     }
 
-    /// Carries out orders until the channel closes.
+    /// Executes commands until the channel closes.
     fn run(&mut self, inbox: &Receiver<Option<SyncDaemon>>) {
         let Ok(mut wanted) = inbox.recv() else { return };
         loop {
-            // Only the latest order counts.
+            // Only the latest command counts.
             while let Ok(newer) = inbox.try_recv() {
                 wanted = newer;
             }
@@ -250,7 +249,7 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
         }
     }
 
-    /// Applies the order; returns when to check again, if at all.
+    /// Applies the desired state; returns when to check again, if at all.
     fn establish(&mut self, wanted: Option<&SyncDaemon>) -> Option<Duration> {
         let mut kernel = match self.kernel.take() {
             Some(kernel) => kernel,

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use keepalived_conf::model::{Address, Network, Route, Rule};
 use netlink::{AddressFlags, FOREVER, Metric, NextHop, RouteKind, RouteMode, RuleAction};
 
-/// An address.
 pub(crate) fn address(address: &Address) -> String {
     let kernel = &address.kernel;
     let v6 = address.ip().is_ipv6();
@@ -38,7 +37,6 @@ pub(crate) fn address(address: &Address) -> String {
     ])
 }
 
-/// A route.
 pub(crate) fn route(route: &Route) -> String {
     let mode = match route.mode {
         RouteMode::Add => "add",
@@ -59,7 +57,7 @@ pub(crate) fn route(route: &Route) -> String {
             flag("onlink", hop.onlink),
         ])
     };
-    // The weight of a route's only way is 0.
+    // The only next hop of a route has weight 0.
     let (only, several) = route.hops.iter().partition::<Vec<_>, _>(|hop| hop.weight == 0);
     let mtu = route.metrics.values.get(&Metric::Mtu).map(|mtu| {
         let lock = if route.metrics.locked.contains(&Metric::Mtu) { "lock " } else { "" };
@@ -88,7 +86,6 @@ pub(crate) fn route(route: &Route) -> String {
     )
 }
 
-/// A rule.
 pub(crate) fn rule(rule: &Rule) -> String {
     let mark = rule.fwmark.map(|(mark, mask)| match mask {
         u32::MAX => format!("{mark:#x}"),
@@ -137,7 +134,7 @@ fn flag(name: &str, on: bool) -> Option<String> {
     on.then(|| name.to_owned())
 }
 
-/// A network; the length of a host's is left out.
+/// Formats a network, without the prefix length for a single host.
 fn network(network: Network) -> String {
     if network == Network::host(network.address) {
         network.address.to_string()

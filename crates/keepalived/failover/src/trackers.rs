@@ -21,12 +21,12 @@ pub(crate) struct TrackerStatus {
     pub(crate) failure: String,
     /// When it changed in the last [`LATELY`], oldest first.
     changes: VecDeque<Timestamp>,
-    /// A proxy that ran could not serve it, and it has been down since.
+    /// A running proxy could not serve this part, which has been down since.
     is_doubted: bool,
     /// It is down because the proxy was stopped on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stopped: bool,
-    /// It entered its state by such a stop, so leaving that state is no change either.
+    /// A planned stop caused this state, so leaving it does not count as a change either.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_change_planned: bool,
 }
@@ -46,7 +46,7 @@ const LATELY: u64 = 600_000_000;
 const COUNTED: usize = 100;
 
 impl TrackerStatus {
-    /// When it has changed in the last ten minutes.
+    /// The times of its changes in the last ten minutes.
     pub(crate) fn changes(&self, now: Timestamp) -> Vec<Timestamp> {
         let recent = |at: &&Timestamp| now.micros.saturating_sub(at.micros) < LATELY;
         self.changes.iter().filter(recent).copied().collect()
@@ -121,7 +121,7 @@ impl Trackers {
         self.unsaved = true;
     }
 
-    /// A proxy that runs cannot serve this part. That is remembered while it stays down, for whatever reason.
+    /// Records that a running proxy cannot serve this part. The mark lasts while the part is down for any reason.
     pub(crate) fn doubt(&mut self, part: &str) {
         if let Some(fact) = self.facts.get_mut(&(TrackKind::Proxy, part.to_owned())) {
             fact.is_doubted = true;
@@ -129,7 +129,7 @@ impl Trackers {
         }
     }
 
-    /// The names of such parts.
+    /// The names of the parts that [`Self::doubt`] has marked.
     pub(crate) fn doubted_parts(&self) -> HashSet<String> {
         let doubted = self.iter().filter(|(_, _, fact)| fact.is_doubted);
         doubted.map(|(_, name, _)| name.to_owned()).collect()
@@ -145,7 +145,7 @@ impl Trackers {
         self.outputs.get(name).filter(|_| kind == TrackKind::Script).cloned().unwrap_or_default()
     }
 
-    /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
+    /// At a reload, a renamed script, file or process keeps its state until its first result.
     pub(crate) fn follow_renamed(&mut self, [old, new]: [&WorkerConfig; 2], models: [&Model; 2]) {
         self.follow_renamed_scripts([&old.scripts, &new.scripts], models);
         let files = [&*old.files, &new.files];
@@ -156,9 +156,9 @@ impl Trackers {
         self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
     }
 
-    /// At a reload: the state of a script, file or process stands in for that of its new definition, until that has a
-    /// result. Not if it would mean something else now: then the object is like one that is added.
-    /// Returns the names of such scripts, whose states the worker must forget too.
+    /// At a reload, a redefined script, file or process keeps its state until its first result, unless that state would
+    /// now mean something else. Then it is reset, as for a new object. Returns the names of the reset scripts, whose
+    /// states the worker must forget too.
     pub(crate) fn forget_redefined(
         &mut self,
         [old, new]: [&WorkerConfig; 2],
@@ -188,9 +188,9 @@ impl Trackers {
         scripts.map(|(_, name)| name).collect()
     }
 
-    /// As another user, or with more time, a command may have another result: that it is the same says too little. A
-    /// script goes on with the state of the one whose place it takes in an instance, as if the name had stayed. Of
-    /// several that is the one most like it, and in doubt not a failed one.
+    /// The same command may give another result as another user or with a longer timeout, so equal commands are not
+    /// enough. A script inherits the state of the one that it replaces in an instance. Among several, the most similar
+    /// one wins, and then one that is up.
     fn follow_renamed_scripts(
         &mut self,
         [old, new]: [&[ScriptTrackerConfig]; 2],
@@ -214,7 +214,7 @@ impl Trackers {
         }
     }
 
-    /// Gives each object with a new name the state of an old one that looked at the same thing.
+    /// Gives each object with a new name the state of an old one that tracked the same thing.
     fn inherit<T>(
         &mut self,
         kind: TrackKind,
@@ -248,12 +248,10 @@ impl Trackers {
         self.unsaved = true;
     }
 
-    /// An object's state.
     pub(crate) fn get(&self, kind: TrackKind, name: &str) -> Option<&TrackerStatus> {
         self.facts.get(&(kind, name.to_owned()))
     }
 
-    /// All objects.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TrackKind, &str, &TrackerStatus)> {
         self.facts.iter().map(|((kind, name), fact)| (*kind, name.as_str(), fact))
     }
@@ -277,7 +275,7 @@ impl Trackers {
     }
 }
 
-/// Whether somebody judges an object as before: neither the other way round, nor with FAULT in place of a weight.
+/// Whether some user of an object still interprets it as before: not reversed, and not with FAULT instead of a weight.
 fn means_the_same(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracked]) -> bool {
     let [old, new] = models.map(|model| {
         let lines = model.tracks().flat_map(list).filter(|it| it.name.text == name);
@@ -288,7 +286,7 @@ fn means_the_same(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracke
     })
 }
 
-/// Who tracks scripts, by what makes it the same after a reload.
+/// A user of scripts, identified in a way that is stable over reloads.
 #[derive(PartialEq, Eq, Hash)]
 enum Dependent<'a> {
     /// Its interface, family and VRID.
@@ -296,7 +294,7 @@ enum Dependent<'a> {
     Announcement(&'a str),
 }
 
-/// The names of two scripts, where somebody has stopped tracking the first and begun to track the second.
+/// Pairs of script names, where an instance has stopped tracking the first and started to track the second.
 fn replaced_scripts(models: [&Model; 2]) -> HashSet<(&str, &str)> {
     let [old, new] = models.map(scripts_by_dependent);
     let mut pairs = HashSet::new();
@@ -308,7 +306,7 @@ fn replaced_scripts(models: [&Model; 2]) -> HashSet<(&str, &str)> {
     pairs
 }
 
-/// Those of a sync group count for its members.
+/// The scripts of a sync group count for its members.
 fn scripts_by_dependent(model: &Model) -> HashMap<Dependent<'_>, HashSet<&str>> {
     let groups: HashMap<&str, &Tracks> = (model.sync_groups.iter())
         .flat_map(|group| group.members.iter().map(|member| (member.text.as_str(), &group.tracks)))
@@ -356,7 +354,7 @@ mod tests {
         // The new proxy needs a moment until it can serve.
         assert_eq!(after(&[(Down, true), (Down, false), (Up, false)]).0, 0);
         assert_eq!(after(&[(Down, true), (Up, false), (Down, false), (Up, false)]), (2, true));
-        // A stop does not excuse the failure before it.
+        // A planned stop does not hide an earlier failure.
         assert_eq!(after(&[(Down, false), (Down, true), (Up, false)]), (2, true));
     }
 

@@ -25,13 +25,13 @@ impl Tuning {
         self.most = u8::try_from(global.max_auto_priority).unwrap_or(0);
         self.tolerated = global.min_auto_priority_delay;
         let mut process = global.vrrp_process.clone();
-        // The limit kills, and was not written for the priority that `be_punctual` takes unasked.
+        // The limit kills the process, and was not meant for the priority that [`Self::be_punctual`] sets implicitly.
         let is_asked = process.rt_priority.is_some() || self.most > 0;
         process.rlimit_rttime = process.rlimit_rttime.filter(|_| is_asked);
         if process == self.process {
             return;
         }
-        // A priority that was taken unasked, or for late timers, goes too.
+        // This also resets a priority that was set implicitly or for late timers.
         self.process.rt_priority = sched::realtime();
         role::apply_scheduling(&self.process, &process, "vrrp");
         self.process = process;
@@ -40,8 +40,8 @@ impl Tuning {
         }
     }
 
-    /// Timers of a few hundredths of a second count now: the thread gets this real-time priority, if it
-    /// has none, is allowed to, and the configuration does not speak against it.
+    /// Sets this real-time priority, because timers of tens of milliseconds now matter. It has no effect if the thread
+    /// already has one, lacks the permission, or the configuration conflicts with it.
     pub(crate) fn be_punctual(&mut self, priority: u8) {
         let is_unwanted = self.process.nice > 0 || self.process.rlimit_rttime.is_some();
         if self.punctual.replace(priority).is_none()

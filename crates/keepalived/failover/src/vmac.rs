@@ -21,7 +21,7 @@ use crate::kernel::{KernelState, Owner};
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
 /// The kernel uses the maximum of this and an interface's own `rp_filter`.
 const ALL_FILTER: &str = "net/ipv4/conf/all/rp_filter";
-/// Settings that the interface below a VMAC of IPv4 needs.
+/// Settings that the parent of an IPv4 VMAC needs.
 const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
 
 /// A change of a kernel setting.
@@ -37,17 +37,17 @@ struct Setting {
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
     created: BTreeSet<String>,
-    /// Those on which this process has switched IPv6 on, each with the interface below.
+    /// The interfaces on which this process has enabled IPv6, each with its parent.
     with_ipv6: HashMap<String, ipv6::Below>,
-    /// Those on which it stays off, with what to tell: the kernel refuses, or the interface below has lost it too.
+    /// Those on which IPv6 stays off, with the error message: the kernel refuses, or the parent has lost it too.
     pub(crate) refused_ipv6: BTreeMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
-    /// The highest `all/rp_filter` that we have spread, and that somebody has replaced since.
+    /// The highest `all/rp_filter` that we copied to other interfaces and that another program has replaced since.
     pub(crate) replaced_filter: Option<u32>,
-    /// Settings that have failed for want of descriptors or memory.
+    /// Settings that failed for lack of descriptors or memory.
     postponed: Vec<Setting>,
     /// Failures to create or remove interfaces.
     troubles: Vec<String>,
@@ -66,13 +66,13 @@ impl Devices {
         self.changed = changed;
     }
 
-    /// An interface has appeared. One that is back from another namespace still has its VMACs, but neither its settings
-    /// nor their MACs and groups in its filters. So they are made anew.
+    /// Records a new interface. One that returns from another namespace still has its VMACs, but has lost its settings
+    /// and their MAC and group filters, so the VMACs are recreated.
     pub(crate) fn note_appeared(&mut self, index: u32) {
         self.appeared.insert(index);
     }
 
-    /// Lets the VMACs that we have made keep their generated names in a new configuration.
+    /// Lets the VMACs that we created keep their generated names in a new configuration.
     pub(crate) fn keep_names(&self, model: &mut Model, kernel: &KernelState) {
         let made: Vec<&str> = self.created.iter().map(String::as_str).collect();
         let is = |device: &Device<'_>, name: &str| {
@@ -83,8 +83,8 @@ impl Devices {
         names::change(model, &names);
     }
 
-    /// Prepares for a new configuration. An interface of ours gets another name where somebody else's has the
-    /// configured one; what a killed process left in the place of a VMAC goes.
+    /// Prepares for a new configuration. An interface gets another name if a foreign one has the configured name, and
+    /// leftover VMACs of a killed process are removed.
     pub(crate) fn settle(&mut self, model: &mut Model, kernel: &mut KernelState) {
         kernel.set_foreign(HashSet::new());
         self.keep_names(model, kernel);
@@ -115,7 +115,7 @@ impl Devices {
         names::change(model, &names);
     }
 
-    /// Whether an interface is ours, to be used or replaced: it is as the configuration says, or we made it.
+    /// Whether we may use or replace an interface: it matches the configuration, or we created it.
     fn owns(&self, device: &Device<'_>, link: &Link, kernel: &KernelState) -> bool {
         let is_upper = matches!(link.kind, LinkKind::Macvlan | LinkKind::Ipvlan);
         is_upper && self.made(&link.name)
@@ -166,7 +166,7 @@ impl Devices {
         wanted: &[Device<'_>],
         kernel: &mut KernelState,
     ) -> Result<bool, String> {
-        // It may have gone with its parent. If we die while we make the next one, that must not pass for complete.
+        // It may have been removed with its parent. If we crash while recreating it, it must not count as complete.
         if kernel.link(device.name).is_none() {
             self.created.remove(device.name);
         }
@@ -179,7 +179,7 @@ impl Devices {
                 return Err("the interface name is already in use".to_owned());
             }
             let is_it = device.is(there, &parent) && there.master == vrf;
-            // One that is off may be half made. If we have completed it, somebody wants it to be off.
+            // One that is down may be incomplete. If we completed it, an administrator has set it down.
             let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
             let is_damaged = has_lost_ipv6(there, &parent) || self.appeared.contains(&parent.index);
             if is_it && is_complete && !is_damaged {
@@ -232,21 +232,21 @@ impl Devices {
     fn settings(&mut self, device: &Device<'_>, kernel: &KernelState) {
         let Device { name, families, .. } = device;
         let has_ipv6 = families.contains(&Family::V6);
-        // Also without IPv6: who writes `all/disable_ipv6 = 0` switches it on. A BACKUP would get an address and a
-        // route there, and speak from the virtual MAC.
+        // Also without IPv6, because a write of `all/disable_ipv6 = 0` enables it. A BACKUP would get an address and a
+        // route there, and send from the virtual MAC.
         self.set(&format!("net/ipv6/conf/{name}/accept_ra"), "0", false);
         // With IPv6 it sends reports. A VMAC must not do so before `enable_ipv6`.
         let is_off = !has_ipv6 || device.is_vmac();
         self.set(&ipv6::key(name), if is_off { "1" } else { "0" }, false);
         self.with_ipv6.remove(*name);
         self.refused_ipv6.remove(*name);
-        // Also one for IPv6 would answer for the machine's own IPv4 addresses.
+        // Even an IPv6 VMAC would reply to ARP for the machine's own IPv4 addresses.
         self.pin(&format!("net/ipv4/conf/{name}/arp_ignore"), "1");
         if !families.contains(&Family::V4) {
             return;
         }
         self.spread_rp_filter(kernel);
-        // With `arp_filter` it would answer no client to whom the route leads through its parent.
+        // With `arp_filter` it would not reply to clients that are routed through its parent.
         for (key, value) in [
             ("accept_local", "1"),
             ("rp_filter", "0"),
@@ -258,17 +258,17 @@ impl Devices {
         self.settings_below(device);
     }
 
-    /// An interface has got an `rp_filter`: udev applies the lines of `sysctl.d` to each new one, a moment after we have
-    /// set it up. With a strict one ours would drop all clients, because the route to them leads through its parent. A
-    /// loose one is as strict while it has no address: a BACKUP would hear no adverts.
+    /// Resets an interface's `rp_filter`: udev applies `sysctl.d` to each new interface just after we have set it up. A
+    /// strict filter would drop all clients, because they are routed through the parent. A loose one is strict while
+    /// the interface has no address, so a BACKUP would receive no adverts.
     pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
         if self.made(name) && self.unfiltered(model).contains(&name) {
             self.lift_own_path_filter(name);
         }
     }
 
-    /// Looks at every `rp_filter` that concerns our interfaces. That of `all` is switched on again by each `sysctl -p` on
-    /// a hardened machine; of the others we may not have been told.
+    /// Checks every `rp_filter` that affects our interfaces. On a hardened machine each `sysctl -p` sets that of `all`
+    /// again, and events about the others may have been lost.
     pub(crate) fn lift_path_filters(&mut self, model: &Model, kernel: &KernelState) {
         let mut names = self.unfiltered(model);
         names.retain(|name| kernel.link(name).is_some());
@@ -295,7 +295,7 @@ impl Devices {
 
     fn lift_own_path_filter(&mut self, name: &str) {
         let key = format!("net/ipv4/conf/{name}/rp_filter");
-        // A new interface is told of with the value that it has inherited.
+        // The event for a new interface also arrives for an inherited value.
         if let Some(level) = path_filter(&key) {
             log::info!(
                 "{name}: another program set rp_filter to {level}, which may drop client traffic \
@@ -305,7 +305,7 @@ impl Devices {
         self.pin(&key, "0");
     }
 
-    /// The interface below a VMAC must not answer ARP requests for the addresses on that.
+    /// The parent of a VMAC must not reply to ARP requests for the VMAC's addresses.
     fn settings_below(&mut self, device: &Device<'_>) {
         if device.is_vmac() && device.families.contains(&Family::V4) {
             for key in BELOW {
@@ -314,9 +314,9 @@ impl Devices {
         }
     }
 
-    /// The kernel uses the maximum of `all/rp_filter` and an interface's own setting, so ours need 0 in both. All
-    /// other interfaces, also those that come later, get the value of `all` as their own: they go on dropping
-    /// packets with forged sources.
+    /// The kernel uses the maximum of `all/rp_filter` and an interface's own setting, so ours need 0 in both. All other
+    /// interfaces, including future ones, get the value of `all` as their own, so that they still drop packets with
+    /// forged sources.
     fn spread_rp_filter(&mut self, kernel: &KernelState) {
         let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
         let level = |name: &str| sys::sysctl::read(&key(name)).ok()?.parse::<u32>().ok();
@@ -327,7 +327,7 @@ impl Devices {
                 self.set(&key(name), &all.to_string(), true);
             }
         }
-        // A stop restores what was asked for last.
+        // A stop restores the value that was set last.
         self.replaced_filter = self.replaced_filter.max(self.former_filter());
         self.changed.retain(|(known, _)| known != ALL_FILTER);
         self.set(ALL_FILTER, "0", true);
@@ -338,7 +338,7 @@ impl Devices {
         self.changed.iter().find(|(key, _)| key == ALL_FILTER)?.1.parse().ok()
     }
 
-    /// An interface whose `rp_filter` is above every former one of `all` has it from somebody else, and keeps it.
+    /// An `rp_filter` above every former value of `all` was set by another program, and is not restored.
     fn leave_raised_filters(&mut self) {
         let Some(all) = self.former_filter().max(self.replaced_filter) else { return };
         let level = |key: &str| sys::sysctl::read(key).ok()?.parse::<u32>().ok();
@@ -407,8 +407,8 @@ impl Devices {
         }
     }
 
-    /// Gives one of our interfaces an IPv4 setting, also if it has inherited that value. Until it is written, or the
-    /// interface gets an address, the kernel replaces it with each new `default`, and tells nobody.
+    /// Writes an IPv4 setting of one of our interfaces, even if it has inherited that value. Until it is written, or
+    /// the interface gets an address, the kernel silently replaces it with each new `default`.
     fn pin(&mut self, key: &str, value: &str) {
         if sys::sysctl::write(key, value).is_err() {
             self.set(key, value, false);
@@ -434,9 +434,9 @@ impl Devices {
         ours.map(|link| link.name.clone()).collect()
     }
 
-    /// A router resigns, and keeps its addresses until a successor is heard. The kernel would answer the successor's
-    /// gratuitous ARP from the virtual MAC, and switches would go on sending the clients here. Only for so long: at other
-    /// times a VMAC must hear that a neighbour has moved.
+    /// Makes the VMACs of a resigning router ignore gratuitous ARP while it waits for a successor. The kernel would
+    /// reply to the successor's from the virtual MAC, and switches would keep sending the clients here. At other times
+    /// a VMAC must learn that a neighbour has moved.
     pub(crate) fn ignore_announcements(&mut self, router: RouterId, kernel: &KernelState) {
         for name in self.vmacs_of(router, kernel) {
             self.set_deaf(&name, true);
@@ -467,7 +467,6 @@ impl Devices {
         self.set(&key, if is_deaf { "1" } else { "0" }, false);
     }
 
-    /// Names of the interfaces.
     pub(crate) fn names(&self) -> Vec<String> {
         self.created.iter().cloned().collect()
     }
@@ -519,8 +518,8 @@ impl Devices {
         all_gone
     }
 
-    /// The settings below the VMACs of other daemons, which have found them made. Such a VMAC may have any name and MAC,
-    /// but of IPv4 it has `accept_local`, also as Keepalived's.
+    /// The parent settings that VMACs of other daemons rely on. Such a VMAC may have any name and MAC, but with IPv4 it
+    /// has `accept_local`, in Keepalived too.
     fn needed_by_others(&self, kernel: &KernelState) -> HashSet<String> {
         let is_vmac = |link: &&Link| {
             let key = format!("net/ipv4/conf/{}/accept_local", link.name);
@@ -588,7 +587,7 @@ fn path_filter(key: &str) -> Option<String> {
     sys::sysctl::read(key).ok().filter(|level| level != "0")
 }
 
-/// How many interfaces of the old configuration the new one does not have like this.
+/// How many interfaces of the old configuration are removed or changed in the new one.
 pub(crate) fn gone(old: &Model, new: &Model) -> usize {
     let new = wanted(new);
     wanted(old).iter().filter(|device| !new.contains(device)).count()

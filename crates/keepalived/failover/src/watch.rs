@@ -16,26 +16,25 @@ use bfd::{
 };
 use vrrp::{InterfaceId, MasterPath, PathState, RouterId, Time};
 
-/// A master sends this often while it is watched: eight packets a second, one of which leaves with its
-/// advert. Each costs a moment of both processors, and how late it may be is what remains of 0.2 s.
+/// The transmit interval of a monitored master: eight packets a second, one of them together with the advert. Each
+/// costs CPU time on both nodes, and may be late by the remainder of 0.2 s.
 const OFTEN: Interval = Interval::from_millis(125);
-/// Interval of packets that nobody waits for.
+/// The interval of packets that the receiver does not monitor.
 const SELDOM: Interval = Interval::from_millis(10_000);
-/// After so many missing packets a neighbour is given up that is not [sparing](Settings::sparing).
+/// The detection multiplier for a neighbour that is not [sparing](Settings::sparing).
 const MULTIPLIER: NonZeroU8 = NonZeroU8::new(3).expect("not zero");
-/// How long a neighbour is asked: two packets.
+/// How long a connection attempt lasts: two packets.
 const ASKING: Duration = Duration::from_millis(1800);
-/// How soon a neighbour is asked again that has ended its session.
+/// The delay before reconnecting to a neighbour that has ended its session.
 const AGAIN: Duration = Duration::from_secs(1);
-/// The first pause after a neighbour has not answered. Each further one is twice as long.
+/// The initial backoff after a neighbour has not responded. It doubles with each attempt.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The longest pause.
 const PAUSE_MOST: Duration = Duration::from_secs(1280);
-/// After so long a new session has the intervals that both sides want.
+/// The time that a new session needs to negotiate its intervals.
 const SETTLED: Duration = Duration::from_millis(200);
-/// A session that nobody needs any more stays so long: masters may change for a moment.
+/// How long an unused session is kept, because the master may change only briefly.
 const LINGER: Duration = Duration::from_secs(5);
-/// Who is about to be replaced by another process is, after so long: a busy machine starts programs slowly.
+/// The longest expected time to replace this process: a busy machine starts programs slowly.
 pub(crate) const REPLACED: Duration = Duration::from_secs(30);
 /// Maximum number of neighbours that may watch us.
 const GUESTS: usize = 32;
@@ -43,27 +42,27 @@ const GUESTS: usize = 32;
 /// The paths that are watched, by us or by the neighbour.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// What each router wants to have watched.
+    /// The path that each router wants monitored.
     wishes: HashMap<RouterId, MasterPath>,
     pairs: BTreeMap<MasterPath, Pair>,
-    /// Until then no neighbour may watch us.
+    /// Until then, sessions from neighbours are refused.
     closed_until: Option<Time>,
 }
 
 /// Two addresses on an interface.
 #[derive(Debug, Default)]
 struct Pair {
-    /// We watch.
+    /// This node monitors the neighbour.
     is_watching: bool,
     session: Option<SessionId>,
-    /// The session is one of the configuration (`bfd_instance`), which stays as it is.
+    /// The session belongs to a `bfd_instance`, and is never changed here.
     is_configured: bool,
-    /// The session was up before we wanted it: the neighbour may have given it up while a link was down, and
-    /// must confirm it.
+    /// The session was already up when we needed it. The neighbour may have dropped it while a link was down, and must
+    /// confirm it.
     is_doubtful: bool,
-    /// How often the neighbour has not answered.
+    /// The number of attempts without a response.
     unanswered: u32,
-    /// When to ask, to stop asking, or to tell what was agreed.
+    /// When to start or end an attempt, or to report the negotiated detection time.
     next: Option<Time>,
 }
 
@@ -89,7 +88,7 @@ fn path(key: &Key) -> Option<MasterPath> {
 }
 
 impl Watch {
-    /// Carries out [`vrrp::Output::Watch`]. Returns what is known of the path.
+    /// Handles [`vrrp::Output::Watch`]. Returns the current state of the path.
     pub(crate) fn wish(
         &mut self,
         (router, wish): (RouterId, Option<MasterPath>),
@@ -116,12 +115,12 @@ impl Watch {
                 pair.ask(&path, sessions, now);
             }
         }
-        // What a new session has agreed on is told once that is settled.
+        // A new session's detection time is reported only after the negotiation.
         let state = pair.state(sessions).filter(|_| pair.next.is_none());
         Some((path, state.unwrap_or(PathState::Unwatched)))
     }
 
-    /// Takes note of a session's new state. Returns what that means for a path that we watch.
+    /// Handles a session's state change. Returns the new state of the path, if we monitor it.
     pub(crate) fn changed(
         &mut self,
         change: &Change,
@@ -147,7 +146,7 @@ impl Watch {
                 pair.next = Some(now + ASKING);
                 let is_lost = matches!(change.cause, Cause::Expired(_));
                 if !is_lost && !pair.is_configured {
-                    // The neighbour's session is gone, and ours would go on naming it: a new one asks.
+                    // The neighbour's session is gone, and ours would keep sending its discriminator: start a new one.
                     pair.session = None;
                     pair.next = Some(now + AGAIN);
                     end(change.session, sessions, now);
@@ -159,7 +158,7 @@ impl Watch {
         }
     }
 
-    /// Lets a neighbour watch us that shares a virtual router with us, if that is so.
+    /// Accepts a session from a neighbour, if it shares a virtual router with us.
     pub(crate) fn welcome(
         &mut self,
         stranger: &Stranger,
@@ -184,13 +183,13 @@ impl Watch {
         if pair.is_watching {
             sessions.change(session, settings(true), now);
         } else {
-            // Whether it does watch us is seen then.
+            // Check then whether the neighbour really monitors us.
             pair.next = Some(now + LINGER);
         }
     }
 
-    /// Another process takes our place, and may need longer for that than neighbours wait for a packet. They go on by
-    /// adverts, and soon ask that process.
+    /// Ends the sessions that monitor us, because replacing this process may take longer than their detection time. The
+    /// neighbours fall back to adverts, and soon connect to the new process.
     pub(crate) fn dismiss(&mut self, sessions: &mut Sessions, now: Time) {
         self.closed_until = Some(now + REPLACED);
         for pair in self.pairs.values_mut() {
@@ -208,7 +207,7 @@ impl Watch {
         self.pairs.values().filter_map(|pair| pair.next).min()
     }
 
-    /// Asks, stops asking, and returns what is known of sessions that are new.
+    /// Starts and ends connection attempts. Returns the states of newly established paths.
     pub(crate) fn handle_timeout(
         &mut self,
         sessions: &mut Sessions,
@@ -242,8 +241,8 @@ impl Watch {
         news
     }
 
-    /// The sessions of the configuration have changed, or a process before us had some. Between two
-    /// addresses there is only one session: those of the configuration come first.
+    /// Call this after the configured sessions have changed, or were resumed. Two addresses have only one session, and
+    /// a configured one takes precedence.
     pub(crate) fn reconsider(
         &mut self,
         configured: impl Fn(&MasterPath) -> bool,
@@ -263,7 +262,7 @@ impl Watch {
         }
     }
 
-    /// Goes on with a session in which a neighbour watched the process before us.
+    /// Resumes a session in which a neighbour monitored the previous process.
     pub(crate) fn resume(&mut self, saved: &Saved, sessions: &mut Sessions, now: Time) {
         if let Some(path) = path(&saved.key) {
             let session = sessions.resume(saved, settings(false), now);
@@ -283,7 +282,7 @@ impl Watch {
         self.pairs.keys().filter(ours).filter(is_watched).map(|path| path.master).collect()
     }
 
-    /// Nobody wants this path to be watched any more. The neighbour may go on watching us.
+    /// Stops monitoring a path that no router needs. The neighbour may continue to monitor us.
     fn leave(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
         let Some(pair) = self.pairs.get(path) else { return };
         let is_watched = pair.is_watched(sessions);
@@ -300,14 +299,14 @@ impl Watch {
 }
 
 impl Pair {
-    /// What is known if the session is up.
+    /// The path's state, if the session is up.
     fn state(&self, sessions: &Sessions) -> Option<PathState> {
         let session = sessions.session(self.session?)?;
         let detection = session.detection_time().filter(|_| session.state() == State::Up)?;
         Some(PathState::Watched { detection })
     }
 
-    /// Whether the session is up and watches already.
+    /// Whether the session is up and already monitors the neighbour.
     fn is_settled(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
         let watches = session
@@ -315,13 +314,13 @@ impl Pair {
         watches && self.state(sessions).is_some()
     }
 
-    /// Whether the session is up for us alone.
+    /// Whether the session is up only on our side.
     fn is_stale(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
         self.is_doubtful && session.is_some_and(|it| it.state() == State::Up && !it.is_confirmed())
     }
 
-    /// Whether the neighbour wants packets often.
+    /// Whether the neighbour requests the fast interval.
     fn is_watched(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
         session.filter(|session| session.state() == State::Up).is_some_and(|session| {
@@ -329,7 +328,7 @@ impl Pair {
         })
     }
 
-    /// Begins to ask the neighbour for a session, or to watch by the one that there is.
+    /// Starts a session with the neighbour, or starts to monitor through the existing one.
     fn ask(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
         let found = sessions.find(&key(path, Hops::Single)).map(bfd::Session::id);
         self.is_configured = found.is_some() && found != self.session;
@@ -342,7 +341,7 @@ impl Pair {
         self.next = Some(now + if is_up { SETTLED } else { ASKING });
     }
 
-    /// Leaves a neighbour alone that does not answer.
+    /// Ends the attempt, and schedules the next one with exponential backoff.
     fn rest(&mut self, sessions: &mut Sessions, now: Time) {
         if let Some(session) = self.session.take() {
             end(session, sessions, now);
@@ -353,7 +352,7 @@ impl Pair {
     }
 }
 
-/// Ends a session, unless it is one of the configuration. Who never answered is told nothing.
+/// Ends a session, unless it is a configured one. A neighbour that never responded gets no packet.
 fn end(session: SessionId, sessions: &mut Sessions, now: Time) {
     if sessions.session(session).is_none_or(|it| it.key().hops != Hops::Private) {
         return;

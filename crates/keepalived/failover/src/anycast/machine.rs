@@ -18,23 +18,23 @@ use control::snapshot::Reach;
 use serde::{Deserialize, Serialize};
 use vrrp::{FaultReason, Now, Time, Track, TrackerState};
 
-/// An `announce_instance`, as far as it decides.
+/// The settings of an `announce_instance`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) addresses: Vec<IpAddr>,
-    /// What has to work, without weights.
+    /// The tracked objects that must be up; weights are ignored.
     pub(crate) needs: Vec<Track>,
     pub(crate) drain_time: Duration,
 }
 
-/// Who wants it withdrawn although it could be announced.
+/// Why an instance is withdrawn although its dependencies are up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Halt {
     Operator,
-    /// The proxy that serves it is told to stop.
+    /// The proxy that serves it is stopping.
     Proxy,
-    /// This node.
+    /// This node is stopping.
     Stop,
 }
 
@@ -48,18 +48,18 @@ impl Halt {
     }
 }
 
-/// The state of an instance, which the next process of the role goes on with.
+/// The state of an instance, which is saved for the next process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
     pub(crate) name: String,
     pub(crate) state: Reach,
-    /// Since when, since 1970.
+    /// The Unix time of the last change.
     pub(crate) since: Duration,
     pub(crate) cause: String,
     pub(crate) halt: Option<Halt>,
 }
 
-/// A new state.
+/// A state change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) name: String,
@@ -83,16 +83,16 @@ pub(crate) type TrackerLookup<'a> = &'a dyn Fn(&Track) -> TrackerState;
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     instances: Vec<Instance>,
-    /// What an earlier process left, until the first configuration.
+    /// The states from an earlier process, until the first configuration.
     resumed: Vec<Standing>,
-    /// The delay of the start runs.
+    /// The startup delay is running.
     is_delayed: bool,
 }
 
 impl Machine {
-    /// Goes on with what an earlier process was.
+    /// Resumes with the states of an earlier process.
     pub(crate) fn resume(standings: &[Standing]) -> Self {
-        // The stop was that of the earlier process.
+        // A stop applied only to the earlier process.
         let lasting = |it: &Standing| {
             let halt = it.halt.filter(|halt| *halt != Halt::Stop);
             Standing { halt, ..it.clone() }
@@ -100,8 +100,9 @@ impl Machine {
         Self { resumed: standings.iter().map(lasting).collect(), ..Self::default() }
     }
 
-    /// Takes a configuration over. An instance goes on as the one that had its addresses: routers hear of no new name,
-    /// and it ends no handover. The name decides if there are several, or none: it may have been another one's.
+    /// Applies a configuration. An instance inherits the state of the one that had its addresses, so a rename neither
+    /// reaches the routers nor ends a handover. The name decides only if several or none match, because it may have
+    /// been reused.
     pub(crate) fn configure(&mut self, wanted: impl Iterator<Item = Settings>, now: Now) {
         let (known, resumed) =
             (std::mem::take(&mut self.instances), std::mem::take(&mut self.resumed));
@@ -129,12 +130,12 @@ impl Machine {
             .collect();
     }
 
-    /// Begins or ends the delay of the start, during which what is withdrawn stays so.
+    /// Starts or ends the startup delay, during which withdrawn instances stay withdrawn.
     pub(crate) fn set_delayed(&mut self, is_delayed: bool) {
         self.is_delayed = is_delayed;
     }
 
-    /// Looks at everything that counts and changes states.
+    /// Evaluates all instances, and returns their state changes.
     pub(crate) fn update(&mut self, look: TrackerLookup<'_>, now: Now) -> Vec<Change> {
         let is_delayed = self.is_delayed;
         let all = self.instances.iter_mut();
@@ -146,7 +147,7 @@ impl Machine {
     pub(crate) fn halt(&mut self, name: &str, halt: Halt) -> bool {
         let found = self.instances.iter_mut().find(|it| it.standing.name == name);
         let Some(Instance { standing, .. }) = found else { return false };
-        // What an operator withdrew does not come back with the proxy, and no order ends a stop.
+        // An operator's withdrawal outlasts the proxy's return, and no command cancels a stop.
         if standing.halt.is_none_or(|present| present == Halt::Proxy) {
             standing.halt = Some(halt);
         }
@@ -158,14 +159,14 @@ impl Machine {
         for it in self.instances.iter_mut().filter(|it| it.standing.name == name) {
             let ended = it.standing.halt.take_if(|present| *present == halt);
             if ended == Some(Halt::Operator) && it.standing.cause == halt.cause() {
-                // Seen only if it is not announced now.
+                // This is shown only if the instance cannot be announced now.
                 "the handover was undone, but this node cannot serve"
                     .clone_into(&mut it.standing.cause);
             }
         }
     }
 
-    /// Withdraws everything for good. Draining ends within `most`.
+    /// Withdraws all instances permanently. Draining ends within `most`.
     pub(crate) fn stop(&mut self, most: Duration) {
         for it in &mut self.instances {
             it.standing.halt = Some(Halt::Stop);
@@ -173,12 +174,12 @@ impl Machine {
         }
     }
 
-    /// When [`Self::update`] has something to do by itself.
+    /// When to call [`Self::update`] again.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.instances.iter().filter_map(|it| it.until).min()
     }
 
-    /// Each instance with what stops it now, and what it waits for.
+    /// Each instance with its faults, and the results that it waits for.
     pub(crate) fn explain(
         &self,
         look: TrackerLookup<'_>,
@@ -217,7 +218,7 @@ impl Instance {
                 Some((Reach::Announced, "all its dependencies are up".to_owned()))
             }
             (Reach::Draining, _) => {
-                // An earlier process did not tell when it began, and a stop may have less time.
+                // An earlier process did not save the deadline, and a stop may shorten it.
                 let latest = now.mono + self.settings.drain_time;
                 let until = self.until.map_or(latest, |until| until.min(latest));
                 self.until = Some(until);
@@ -245,7 +246,7 @@ impl Instance {
         fails.map(|reason| reason.to_string()).collect()
     }
 
-    /// Tracked objects that nothing is known of yet.
+    /// Tracked objects without a result yet.
     fn awaited(&self, look: TrackerLookup<'_>) -> Vec<String> {
         let unknown = |track: &&Track| look(track) == TrackerState::Unknown;
         let unknown = self.settings.needs.iter().filter(unknown);
@@ -331,7 +332,7 @@ mod tests {
         assert_eq!(node.becomes(2099), None);
         assert_eq!(node.becomes(2100), Some((Withdrawn, "an operator withdrew it".into())));
         node.script.set(TrackerState::Up);
-        // The proxy comes back; the operator has not said a word.
+        // The proxy returns, but the operator's withdrawal stays.
         node.machine.release("web", Halt::Proxy);
         assert_eq!(node.becomes(3000), None);
         node.machine.release("web", Halt::Operator);
@@ -408,7 +409,7 @@ mod tests {
         node.machine.halt("web", Halt::Operator);
         node.machine.configure([web(), other("new", 81)].into_iter(), at(0));
         assert_eq!(node.becomes(0).unwrap().0, Announced);
-        // It gets the name of the one that is retired, and then another address.
+        // The second instance takes the name of the withdrawn one, and then gets another address.
         for host in [81, 82] {
             node.machine.configure([other("old", 80), other("web", host)].into_iter(), at(10));
             assert_eq!(node.becomes(10), None);

@@ -12,7 +12,6 @@ struct OnLink {
     places: BTreeMap<(IpAddr, u8), u64>,
 }
 
-/// All of them.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     links: HashMap<u32, OnLink>,
@@ -62,7 +61,7 @@ impl Addresses {
         link.order.get(link.places.get(&(wanted.ip, wanted.prefix_len))?)
     }
 
-    /// Those of an interface that have this IP address.
+    /// The addresses of an interface that have this IP address.
     pub(super) fn with_any_prefix(
         &self,
         ifindex: u32,
@@ -97,7 +96,7 @@ impl Addresses {
         self.count.get(&ip).copied().unwrap_or(0)
     }
 
-    /// Those of all interfaces that have this IP address.
+    /// The addresses of all interfaces that have this IP address.
     pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &netlink::Address> {
         self.links.keys().flat_map(move |&index| self.with_any_prefix(index, ip))
     }

@@ -17,7 +17,7 @@ impl KernelState {
         }
     }
 
-    /// Sets the failed addresses anew that a router holds: as they were, but without the detection.
+    /// Adds the failed addresses that a router holds again, unchanged but without the detection.
     pub(super) fn repair_duplicates(&mut self, now: Time) {
         for (key, noted) in std::mem::take(&mut self.duplicates) {
             let Some(failed) = self.addresses.get(&noted).filter(|it| has_failed(it)).cloned()
@@ -35,7 +35,7 @@ impl KernelState {
         }
     }
 
-    /// The router that holds this address, with any prefix, unless its line asks for the detection (`-nodad`).
+    /// The router that holds this address, with any prefix, unless it is configured with the detection (`-nodad`).
     fn holder_without_dad(&self, address: &Address) -> Option<(Owner, Key)> {
         let mut keys = (0..=128).map(|length| Key::Address(address.ifindex, address.ip, length));
         keys.find_map(|key| {
@@ -60,7 +60,7 @@ impl KernelState {
             self.expect_removal(Key::of_address(failed), now);
             self.address_left(failed.ifindex, failed.ip, failed.prefix_len);
         }
-        // Do not wait for the monitor: whose it is depends on this.
+        // Do not wait for the monitor: the address's ownership depends on this.
         if answers.iter().all(Result::is_ok) {
             self.addresses.insert(address);
         }

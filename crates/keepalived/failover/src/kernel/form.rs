@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use netlink::{AddMode, AddressFlags, Family, Network, Request, RuleAction};
 
-/// The thing itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Form {
     Address(netlink::Address),
@@ -94,8 +93,8 @@ impl Form {
         }
     }
 
-    /// The address that is away for a moment when `old` is changed to this, where Keepalived would leave it alone: it
-    /// sets an address anew only for another label or scope.
+    /// The address that briefly disappears when `old` is changed to this, where Keepalived would leave it alone: it
+    /// adds an address again only for another label or scope.
     pub(super) fn interrupts(&self, old: &Self) -> Option<IpAddr> {
         let (Self::Address(new), Self::Address(before)) = (self, old) else { return None };
         let is_alike = (&new.label, new.scope) == (&before.label, before.scope);
@@ -128,7 +127,7 @@ impl Form {
     }
 }
 
-/// Main can be 0 or its number.
+/// The main table is given as 0 or as 254.
 fn table(number: u32) -> u32 {
     if number == 0 { 254 } else { number }
 }
@@ -144,8 +143,8 @@ pub(super) fn same_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
         && gateways(ours) == gateways(told)
 }
 
-/// Whether a reported route is ours, and none that the kernel keeps beside it, as that of a DHCP client with the same
-/// gateway. Only IPv4 tells routes apart by protocol and source address.
+/// Whether a reported route is exactly ours, and not a similar one, such as a DHCP client's with the same gateway. Only
+/// IPv4 distinguishes routes by protocol and source address.
 pub(super) fn is_that_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
     let is_ipv6 = ours.family() == Family::V6;
     let default_metric = if is_ipv6 { 1024 } else { 0 };
@@ -164,7 +163,7 @@ pub(super) fn same_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
             || ours.l3mdev && matches!(told.action, RuleAction::Lookup(_)))
 }
 
-/// Whether a reported rule is ours, and none that the kernel keeps beside it with the same priority.
+/// Whether a reported rule is exactly ours, and not a similar one with the same priority.
 pub(super) fn is_that_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
     same_rule(ours, told)
         && (ours.tos, ours.ip_proto, &ours.sport, &ours.dport, &ours.uid_range)

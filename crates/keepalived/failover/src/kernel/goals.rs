@@ -34,7 +34,7 @@ pub(crate) enum Goal {
 struct UnmetGoal {
     /// Time of the next attempt; `None` during one.
     at: Option<Time>,
-    /// Earliest time for an attempt, whatever happens.
+    /// The earliest time for an attempt, even after an event.
     not_before: Time,
     pause: Duration,
 }
@@ -107,7 +107,7 @@ impl Goals {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// The due attempts. Each must be answered with [`Self::refused`] or [`Self::met`].
+    /// The due attempts. The caller must report each result with [`Self::refused`] or [`Self::met`].
     pub(super) fn due(&mut self, now: Time) -> Vec<Goal> {
         let mut due = Vec::new();
         while let Some(&(at, goal)) = self.order.first()

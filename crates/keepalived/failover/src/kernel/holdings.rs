@@ -29,27 +29,26 @@ pub(super) struct Piece {
     pub(super) form: Option<Form>,
     /// It exists in the kernel.
     pub(super) set: bool,
-    /// We have added it (or may have, if the answer was lost): it is removed when no owner needs
-    /// it.
+    /// We added it (or may have, if the response was lost): it is removed when no owner needs it.
     pub(super) ours: bool,
     /// It existed before us and belongs to the machine. If it is removed it is restored, but it
     /// stays when we stop.
     pub(super) stood_before: bool,
-    /// The machine has removed its own IPv6 address, which had another prefix, and may be about to set it again: whether
-    /// the link worked at the last look.
+    /// The machine removed its own IPv6 address, which had another prefix, and may be about to add it again. The value
+    /// is whether the link was up at the last check.
     pub(super) left_to_ifup: Option<bool>,
     /// Another program removed it, and it is not tracked.
     pub(super) given_up: bool,
     /// It is an IPv6 route whose source address was gone: the kernel may have kept it without one.
     pub(super) lost_source: bool,
-    /// For a route that leaves interfaces to the kernel: the one that each hop has got. Empty if that is not known.
+    /// For a route that leaves the interfaces to the kernel: the one chosen for each hop. Empty if unknown.
     pub(super) chosen: Vec<Option<u32>>,
-    /// For an IPv6 route: the interface that it had got, and that leads to its gateway no more. It may still be there.
+    /// For an IPv6 route: its previous interface, which no longer leads to the gateway. The route may still be there.
     pub(super) former_way: Option<u32>,
     /// The request that adds it is queued.
     pub(super) asked: bool,
     pub(super) repaired: u32,
-    /// The netlink port of who removed it last, if the kernel told, and when.
+    /// The netlink port that last removed it, if the kernel reported one, and when.
     pub(super) removed: Option<(Option<u32>, Time)>,
     pub(super) budget: Budget,
     /// The last error, so that it is logged once.
@@ -62,8 +61,8 @@ impl Piece {
         self.form.is_some() && !self.set && !self.given_up
     }
 
-    /// Whether it is an IPv4 address of the machine. `ifdown` removes that and then switches the link off, which it
-    /// would survive if it were put back. `ifup` gives up if it finds the address.
+    /// Whether it is an IPv4 address of the machine. `ifdown` removes the address before it sets the link down, so a
+    /// restored one would survive, and `ifup` fails if it finds the address.
     pub(super) fn hinders_ifup(&self) -> bool {
         self.stood_before && matches!(&self.form, Some(Form::Address(it)) if it.ip.is_ipv4())
     }
@@ -76,11 +75,11 @@ impl Piece {
         }
     }
 
-    /// Whether it is an IPv6 route that has to be requested again, because the subnet of its gateway is on another
-    /// interface now. While the subnet is nowhere the route stays: the kernel would choose a tunnel with a default route.
-    /// It also stays while a route that is no wider than that subnet puts the gateway on its present link.
+    /// Whether it is an IPv6 route that must be requested again, because its gateway's subnet has moved to another
+    /// interface. The route stays while no interface has the subnet, because the kernel would choose a tunnel with a
+    /// default route. It also stays while a route no wider than that subnet puts the gateway on its current link.
     ///
-    /// `moves` keeps that other interface by present way and gateway: many routes share a few gateways.
+    /// `moves` caches the new interface by current interface and gateway, because many routes share a few gateways.
     pub(super) fn follow_subnet(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -101,7 +100,7 @@ impl Piece {
             let near = addresses.all().find(|&it| is_near(it))?;
             let is_direct =
                 |hop: &netlink::NextHop| hop.ifindex == Some(way) && hop.gateway.is_none();
-            // The kernel's own route of a subnet may outlast the notice that its address has gone.
+            // The kernel's own subnet route may outlast the notification that its address was removed.
             let stays = kernel.route_to(gateway, way).is_some_and(|it| {
                 it.protocol != KERNEL_PROTO
                     && it.destination.prefix >= near.prefix_len
@@ -110,7 +109,7 @@ impl Piece {
             (!stays).then_some(near.ifindex)
         });
         let Some(near) = near else { return false };
-        // Such a tunnel never stops working. A VMAC is no reason to leave a way that works.
+        // A route through such a tunnel never fails by itself. A VMAC is no reason to leave a working interface.
         if links.get(&near).is_some_and(|it| it.kind != LinkKind::Macvlan) {
             self.former_way = Some(way);
             self.chosen.clear();
@@ -118,8 +117,8 @@ impl Piece {
         true
     }
 
-    /// Whether it is an IPv6 route of ours for which the kernel has chosen a VMAC. Unlike one of IPv4 it stays there when
-    /// the addresses go, and a BACKUP would send from the virtual MAC.
+    /// Whether it is one of our IPv6 routes for which the kernel chose a VMAC. Unlike an IPv4 route, it stays there
+    /// when the addresses are removed, and a BACKUP would send from the virtual MAC.
     pub(super) fn may_stay_on_vmac(&self, links: &HashMap<u32, Link>) -> bool {
         let Some(Form::Route(route)) = &self.form else { return false };
         let is_vmac = |index| links.get(index).is_some_and(|it| it.kind == LinkKind::Macvlan);
@@ -172,7 +171,7 @@ impl KernelState {
         let mut additions = Vec::new();
         if let Some(slot) = self.slots.get_mut(&owner) {
             slot.held = true;
-            // An address of the machine becomes a virtual one if the router is its owner no more.
+            // An address of the machine becomes a virtual one if the router is no longer its owner.
             let of_the_machine = slot.holding.may_be_the_machines();
             let is_settled = |it: &Piece| !it.is_missing() && (of_the_machine || !it.stood_before);
             let mut places: HashMap<Key, Vec<usize>> = HashMap::new();
@@ -306,7 +305,7 @@ impl KernelState {
         }
     }
 
-    /// Removes what an owner that does not hold finds in the kernel: leftovers of an earlier process.
+    /// Removes the objects of an owner that does not hold them: leftovers of an earlier process.
     pub(crate) fn sweep(&mut self, owner: Owner) {
         self.sweep_where(owner, |_| true);
     }
@@ -333,7 +332,7 @@ impl KernelState {
         }
     }
 
-    /// Interfaces have changed: adds objects that were missing, or have another form now, where this `concerns` them.
+    /// After interfaces have changed, adds the missing or changed objects of the owners that `concerns` selects.
     pub(super) fn look_up_interfaces(&mut self, concerns: impl Fn(&Holding) -> bool) {
         let held = self.slots.iter().filter(|(_, slot)| slot.held && concerns(&slot.holding));
         let held: Vec<_> = held.map(|(owner, slot)| (*owner, slot.pieces.len())).collect();
@@ -350,13 +349,13 @@ impl KernelState {
         }
     }
 
-    // ---- who holds what ---------------------------------------------------------------------
+    // ---- index of held objects --------------------------------------------------------------
 
     pub(super) fn piece_mut(&mut self, owner: Owner, index: usize) -> Option<&mut Piece> {
         self.slots.get_mut(&owner)?.pieces.get_mut(index)
     }
 
-    /// Lines of owners that hold the same thing.
+    /// The entries of all owners that hold this object.
     pub(super) fn places_of<'a>(
         &'a self,
         form: &'a Form,
@@ -457,7 +456,7 @@ impl KernelState {
         }
     }
 
-    // ---- looking ----------------------------------------------------------------------------
+    // ---- queries ----------------------------------------------------------------------------
 
     /// Whether an object exists in the kernel, and how often it was restored.
     pub(crate) fn state_of(&self, owner: Owner, what: What, index: usize) -> (bool, u32) {
@@ -480,7 +479,7 @@ impl KernelState {
             .map(|piece| (piece.text.as_str(), piece.complaint.as_deref()))
     }
 
-    /// The addresses that routers with `no_accept` hold, and those that any has let go and that are not removed yet.
+    /// The addresses that routers with `no_accept` hold, and those of any router whose removal is pending.
     pub(crate) fn addresses_to_close(&self) -> HashSet<IpAddr> {
         let is_router = |owner: &Owner| matches!(owner, Owner::Router(_));
         let held = self.slots.values().filter(|slot| slot.held && slot.holding.is_closed);

@@ -8,18 +8,18 @@ use netlink::{Link, LinkFlags, Network, NextHop, Route};
 
 use super::addresses::Addresses;
 
-/// Which hops the kernel is asked for.
+/// Which hops are requested from the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Hops {
-    /// All whose interface is switched on. A gateway needs no address of ours near it: a route may lead there.
+    /// All hops whose interface is up. A gateway need not be in one of our subnets, because a route may lead there.
     #[default]
     SwitchedOn,
-    /// The kernel has refused those: only the ones that an address leads to.
+    /// The kernel has refused those: only the hops that one of our addresses can reach.
     Addressed,
 }
 
 impl Hops {
-    /// Leaves out the other hops of a route. If that would be all, the kernel decides.
+    /// Removes the other hops from a route. If none would remain, all are kept and the kernel decides.
     pub(super) fn of(
         self,
         mut route: Route,
@@ -56,7 +56,7 @@ fn is_addressed(hop: &NextHop, addresses: &Addresses, is_up: impl Fn(u32) -> boo
     }
 }
 
-/// Whether it is a link-local IPv6 address, which says nothing of where an interface leads.
+/// Whether it is a link-local IPv6 address, which does not show which network an interface is on.
 pub(super) fn is_link_local(ip: &IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }

@@ -12,15 +12,15 @@ use super::form::{Form, Key};
 use super::{KernelState, Owner};
 use crate::vmac::is_on;
 
-/// Maximum number of subnets whose first address is remembered.
+/// Maximum number of subnets whose primary address is remembered.
 const MOST_FIRST: usize = 4096;
 
 /// An IPv4 subnet on an interface: its index, the network, the length of the prefix.
 pub(super) type Subnet = (u32, u32, u8);
 
 impl KernelState {
-    /// An address has arrived. If it is the machine's: remembers it if it is the first of its subnet, and notes its
-    /// interface if ours begin the subnet.
+    /// Handles a new address of the machine: remembers it if it is primary, and marks its interface if it is secondary
+    /// to ours.
     pub(super) fn note_order(&mut self, address: &netlink::Address) {
         let is_foreign = self.is_foreign(address);
         let is_listed = || {
@@ -38,8 +38,8 @@ impl KernelState {
         }
     }
 
-    /// Somebody has removed an address. Remembers a static one that began its subnet: the kernel reports the others
-    /// first, so they are restored before it. One that was only promoted does not take the place of the first.
+    /// Remembers a static primary address that another program removed. The kernel reports the secondary ones first, so
+    /// they are restored before it. An address that was only promoted does not replace the remembered one.
     pub(super) fn note_static_first(&mut self, address: &netlink::Address) {
         if self.is_static(address)
             && let Some(subnet) = subnet(address)
@@ -49,15 +49,15 @@ impl KernelState {
         }
     }
 
-    /// Somebody has removed an address. Notes it if a VMAC has the only route to its subnet now.
+    /// After another program removed an address, records whether a VMAC now has the only route to its subnet.
     pub(super) fn note_left_to_vmacs(&mut self, address: &netlink::Address) {
         if !self.on_vmacs_above(address).is_empty() && self.before(address).next().is_none() {
             self.left_to_vmacs.extend(subnet(address));
         }
     }
 
-    /// An address has arrived. If that brings the route of its subnet back, those of VMACs have to go behind it:
-    /// `arp_filter` lets the interface answer for the machine's address only while its route is the first.
+    /// If a new address restores its subnet's route, moves the routes of VMACs behind it: with `arp_filter`, the
+    /// interface replies for the machine's address only while its route is the first.
     pub(super) fn let_the_parent_first(&mut self, address: &netlink::Address, now: Time) {
         if subnet(address).is_some_and(|it| self.left_to_vmacs.remove(&it)) {
             let above = self.on_vmacs_above(address);
@@ -67,7 +67,7 @@ impl KernelState {
         }
     }
 
-    /// Our addresses on the VMACs of its interface that bring the same route as this one, and their lines.
+    /// Our addresses on the VMACs of this address's interface that create the same route, with their entries.
     fn on_vmacs_above(&self, address: &netlink::Address) -> Vec<((Owner, usize), IpAddr)> {
         let route = |it: &netlink::Address| {
             let (_, network, length) = subnet(it)?;
@@ -77,7 +77,7 @@ impl KernelState {
         let (Some(wanted), Some(parent)) = (route(address), self.link_at(address.ifindex)) else {
             return Vec::new();
         };
-        // To `is_on` the VMACs of one interface are on each other.
+        // `is_on` treats the VMACs of one interface as being on each other.
         if self.is_virtual(address.ip) {
             return Vec::new();
         }
@@ -87,13 +87,13 @@ impl KernelState {
         near.filter_map(|it| Some((self.place_of_ours(it)?, it.ip))).collect()
     }
 
-    /// Something of ours is to be removed. Notes it if it is the first address of a subnet.
+    /// Records an object that we are about to remove, if it is a primary address.
     pub(super) fn note_leaving(&mut self, form: &Form) {
         self.first_leaving.extend(self.begun_by(form));
     }
 
-    /// A reload removes something static. If another static address is to begin the subnet, the virtual ones go behind
-    /// that: the machine would speak from one that took the place.
+    /// A reload removes a static object. If another static address is to become primary, moves the virtual ones behind
+    /// it: otherwise one of them would be promoted, and become the machine's source address.
     pub(super) fn let_a_static_first(&mut self, form: &Form) {
         let Some((begun, _)) = self.begun_by(form) else { return };
         let is_near = |it: &&netlink::Address| subnet(it) == Some(begun);
@@ -101,22 +101,22 @@ impl KernelState {
             let is_of_machine = |it: &netlink::Address| {
                 self.is_foreign(it) || matches!(self.place_of_ours(it), Some((Owner::Static, _)))
             };
-            // Those behind another address of the machine stay: routes of others would go with them.
+            // Those behind another address of the machine stay, because other programs' routes would be lost with them.
             let near = self.addresses.of(begun.0).filter(is_near).skip(1);
             let near = near.take_while(|it| !is_of_machine(it));
             self.add_anew(near.filter_map(|it| self.place_of_ours(it)).collect());
         }
     }
 
-    /// The subnet whose first address this is, and the address.
+    /// The subnet and the address, if this is a primary address.
     fn begun_by(&self, form: &Form) -> Option<(Subnet, IpAddr)> {
         let Form::Address(address) = form else { return None };
         let subnet = subnet(address)?;
         self.before(address).next().is_none().then_some((subnet, address.ip))
     }
 
-    /// Interfaces that need `promote_secondaries`. An address of the machine came after ours: its network was
-    /// restarted, DHCP was late, or it is a new one. Or the first address of a subnet goes, and others are to stay.
+    /// Interfaces that need `promote_secondaries`. Either an address of the machine was added after ours (a network
+    /// restart, late DHCP, a new address), or a primary address is being removed and others must stay.
     pub(crate) fn overtaken(&mut self) -> BTreeSet<u32> {
         let leaving = std::mem::take(&mut self.first_leaving);
         if !leaving.is_empty() {
@@ -136,11 +136,11 @@ impl KernelState {
         std::mem::take(&mut self.overtaken)
     }
 
-    /// Where the machine's own address was the first of its subnet before, and is back behind ours: removes ours, and
-    /// adds them again behind it. Behind any other address ours stay where they are: routes that others have made
-    /// with them as source would be lost. The interface must have `promote_secondaries`.
+    /// If the machine's former primary address has returned behind ours, removes ours and adds them again behind it.
+    /// Behind any other address ours stay in place, because routes that use them as the source would be lost. The
+    /// interface must have `promote_secondaries`.
     pub(crate) fn let_the_machine_first(&mut self, ifindex: u32, now: Time) {
-        // Without marks, another daemon's addresses look like the machine's: both would do this for ever.
+        // Without marks, another daemon's addresses look like the machine's, and both would reorder endlessly.
         if !self.marks {
             return;
         }
@@ -152,7 +152,7 @@ impl KernelState {
         self.add_anew(places);
     }
 
-    /// Removes addresses, which are added again when they are gone: behind the others.
+    /// Removes addresses, which are then added again behind the others.
     fn add_anew(&mut self, places: BTreeSet<(Owner, usize)>) {
         for (owner, index) in places {
             let piece = self.piece_mut(owner, index);
@@ -178,7 +178,7 @@ impl KernelState {
             && !self.held.contains_key(&Key::of_address(address))
     }
 
-    /// The addresses of its subnet that stand before it.
+    /// The addresses of its subnet that precede it.
     fn before<'a>(
         &'a self,
         address: &'a netlink::Address,
@@ -188,7 +188,7 @@ impl KernelState {
         before.filter(move |it| wanted.is_some() && subnet(it) == wanted)
     }
 
-    /// Our addresses that begin its subnet, if it stands behind them, and their lines.
+    /// Our addresses at the start of its subnet, if they precede it, with their entries.
     fn ours_before<'a>(
         &'a self,
         address: &'a netlink::Address,
@@ -196,7 +196,7 @@ impl KernelState {
         self.before(address).map_while(|it| Some((self.place_of_ours(it)?, it.ip)))
     }
 
-    /// The line for which we have added an address.
+    /// The entry for which we added an address.
     fn place_of_ours(&self, address: &netlink::Address) -> Option<(Owner, usize)> {
         let mut places = self.held.get(&Key::of_address(address))?.iter().copied();
         places.find(|&(owner, index)| {
@@ -206,8 +206,8 @@ impl KernelState {
     }
 }
 
-/// The subnet in which the kernel takes an address for a secondary one of the first. With a prefix of 32 bits there is
-/// none: other programs have thousands of these.
+/// The subnet within which the kernel orders primary and secondary addresses. A /32 has none, and other programs have
+/// thousands of those.
 fn subnet(address: &netlink::Address) -> Option<Subnet> {
     let IpAddr::V4(ip) = address.ip else { return None };
     let host_bits = 32_u32.checked_sub(address.prefix_len.into()).filter(|bits| *bits > 0)?;

@@ -61,9 +61,9 @@ impl KernelState {
             || self.places_of(form).any(|(_, piece)| piece.ours)
     }
 
-    /// Whether an existing object is to go when its owner does not hold it: what we have added, and a virtual
-    /// address, whoever has added it (a daemon that was killed, an administrator in need). With it a BACKUP
-    /// would answer for the MASTER. Also a virtual route or rule with a private protocol number.
+    /// Whether an existing object must be removed when its owner does not hold it. That applies to all that we added,
+    /// and to a virtual address from any source (a killed daemon, an administrator), because a BACKUP would reply for
+    /// the MASTER. It also applies to a virtual route or rule with a private protocol number.
     pub(super) fn must_go(&self, form: &Form, holding: &Holding) -> bool {
         let Form::Address(address) = form else {
             return self.is_ours(form) || (!holding.is_static && has_private_protocol(form));
@@ -71,8 +71,8 @@ impl KernelState {
         self.is_ours(form) || self.addresses.get(address).is_some() && !self.stays(address, holding)
     }
 
-    /// Whether an address that we have not added belongs to the machine: the file lists it as a static one, or the
-    /// machine would be cut off without it, because the instance's interface has no other.
+    /// Whether an address that we did not add belongs to the machine: it is configured as static, or the machine would
+    /// be unreachable without it, because the instance's interface has no other.
     fn stays(&self, address: &netlink::Address, holding: &Holding) -> bool {
         let interface = holding.interface.as_deref().and_then(|name| self.index_of(name));
         // A router needs no global IPv6 address of its own.
@@ -92,10 +92,10 @@ impl KernelState {
         self.statics_of(address.ifindex).any(|it| it.ip == address.ip)
     }
 
-    /// Whether its interface has no address that could take its place. Virtual ones cannot, because they move. If
-    /// there are only virtual ones, the first IPv4 address counts.
+    /// Whether its interface has no address that could replace it. Virtual ones cannot, because they move. If there are
+    /// only virtual ones, the first IPv4 address counts.
     fn is_only(&self, address: &netlink::Address) -> bool {
-        // An owner's address is its real one in that subnet. From another, `rp_filter` drops its adverts, and it would
+        // An owner's address is its real one in that subnet. `rp_filter` drops adverts from another subnet, so it would
         // remain a second MASTER.
         let owners = self.slots.values().filter(|it| it.holding.is_owner);
         let is_owned = address.ip.is_ipv4()
@@ -153,10 +153,10 @@ impl KernelState {
         }
     }
 
-    /// The virtual addresses that others have set, with any prefix, while no router holds them. Only where neighbours
-    /// ask for them: a real server of direct routing has them on `lo`.
+    /// The virtual addresses that other programs have added, with any prefix, while no router holds them. Only links
+    /// with neighbours count: a direct-routing real server has them on `lo`.
     pub(crate) fn strays(&self, owner: Owner) -> Vec<(IpAddr, &str)> {
-        // Without marks, ours that are about to go look the same.
+        // Without marks, our own addresses with a pending removal look the same.
         if !self.removals.is_empty() {
             return Vec::new();
         }
@@ -193,7 +193,7 @@ impl KernelState {
             && (self.is_listed(address) || self.is_only(address))
     }
 
-    /// Whether an address stood there before an owner held it, or is a static one. It may be away at the moment.
+    /// Whether an address existed before an owner held it, or is static. It may be missing at the moment.
     pub(crate) fn counts_as_own(&self, ip: IpAddr) -> bool {
         self.slots.iter().any(|(owner, slot)| {
             slot.pieces.iter().any(|piece| {
@@ -218,7 +218,7 @@ impl KernelState {
         self.unmarked_changed |= !self.tells_itself(form);
     }
 
-    /// An address was added or changed by anybody.
+    /// An address was added or changed by any program.
     pub(super) fn mark_seen(&mut self, address: &netlink::Address) {
         if address.is_ours() {
             return;
@@ -229,8 +229,8 @@ impl KernelState {
             });
             let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
             let Some(piece) = piece.filter(|piece| piece.ours) else { continue };
-            // The machine's network configuration has taken over its own address. A virtual address
-            // stays ours, whoever changes it.
+            // The machine's network configuration has taken over its own address. A virtual address stays ours even if
+            // another program changes it.
             piece.stood_before = self.marks && stays;
             piece.ours = !piece.stood_before;
             self.unmarked_changed = true;

@@ -22,9 +22,9 @@ const REFILL: Duration = Duration::from_secs(10);
 /// Delay of a repair when the burst is used up, so that a conflict with another program does not
 /// cause high load.
 const PAUSE: Duration = Duration::from_secs(1);
-/// `ip address flush` removes what it finds until it finds nothing: the same program removes an address again within this time.
+/// `ip address flush` loops until no address is left. A second removal by the same program within this time is a flush.
 const FLUSH_ROUND: Duration = Duration::from_millis(20);
-/// So long the address then stays away.
+/// How long the repair is delayed after a flush.
 const FLUSH: Duration = Duration::from_millis(200);
 /// Pause between two parts of slow work.
 const BREATH: Duration = Duration::from_millis(10);
@@ -48,11 +48,11 @@ pub(crate) struct Budget {
 pub(super) enum Disrupted {
     /// An interface was down, or has lost an IPv4 address.
     Interface(u32),
-    /// An interface without a subnet was down, as that of a container. It is not the way to a gateway in the subnet of
-    /// another one, and such routes are left alone: the kernel answers no request while it removes interfaces, and no
-    /// advert would leave meanwhile.
+    /// An interface without a subnet was down, such as a container's. Routes whose gateway is in another interface's
+    /// subnet are not affected and are not requested again: the kernel handles no request while it removes interfaces,
+    /// and no advert would be sent meanwhile.
     Bare(u32),
-    /// An IPv6 address has come or gone. Routes stay on their interfaces, also if their gateways are elsewhere now.
+    /// An IPv6 address was added or removed. Routes stay on their interfaces, even if their gateways have moved.
     Subnets,
     /// The last copy of this address was removed.
     Source(IpAddr),
@@ -90,7 +90,7 @@ impl Budget {
 }
 
 impl KernelState {
-    /// An address was removed, `by` this process; restores it if we hold it.
+    /// An address was removed, `by` this netlink port; restores it if we hold it.
     pub(crate) fn address_removed(
         &mut self,
         address: &netlink::Address,
@@ -110,8 +110,8 @@ impl KernelState {
         }
     }
 
-    /// An interface has an IPv6 address once, whatever its prefix. So a removed one may have stood in for one of ours
-    /// with another prefix, which the kernel has refused because it existed.
+    /// An interface has an IPv6 address only once, whatever its prefix. So a removed one may have shadowed one of ours
+    /// with another prefix, which the kernel refused as existing.
     fn take_the_place_of(&mut self, gone: &netlink::Address, now: Time) {
         let lengths = (0..=128_u8).filter(|length| *length != gone.prefix_len);
         let keys = lengths.map(|length| Key::Address(gone.ifindex, gone.ip, length));
@@ -131,8 +131,8 @@ impl KernelState {
         }
     }
 
-    /// Whether the machine gets more time to set its own IPv6 address again: until the link works at two looks in a row.
-    /// Ours would keep it from that, and lacks the route of its subnet.
+    /// Whether the machine gets more time to add its own IPv6 address again: until the link is up at two checks in a
+    /// row. Ours would block that, and lacks the subnet's route.
     fn gives_ifup_time(&mut self, owner: Owner, index: usize) -> bool {
         let form = self.piece_mut(owner, index).and_then(|it| it.form.clone());
         let works = form.is_some_and(|form| self.works(&form));
@@ -140,7 +140,7 @@ impl KernelState {
         last.is_some_and(|last| !(std::mem::replace(last, works) && works))
     }
 
-    /// The held addresses that others have removed since the last call, or that a reload has set anew.
+    /// The held addresses that other programs removed, or that a reload added again, since the last call.
     pub(crate) fn lost_addresses(&mut self) -> Vec<(Owner, IpAddr)> {
         std::mem::take(&mut self.lost)
     }
@@ -173,7 +173,7 @@ impl KernelState {
                 now,
                 |form| matches!(form, Form::Rule(ours) if is_that_rule(ours, rule)),
             );
-            // The notification of another one may have been taken for that of our own removal.
+            // Another program's removal may have been mistaken for our own.
             self.request_others_again(key, now);
         }
     }
@@ -185,7 +185,7 @@ impl KernelState {
         *at = now;
     }
 
-    /// Whether a removal of our own has not been notified yet: what is notified now is older.
+    /// Whether the notification of our own removal is still pending, so that current events are outdated.
     pub(super) fn expects_removal(&self, key: Key, now: Time) -> bool {
         self.own_removals.get(&key).is_some_and(|(_, at)| now.since(*at) < NOTIFICATION_DELAY)
     }
@@ -209,7 +209,8 @@ impl KernelState {
             };
             let Some(form) = piece.form.clone().filter(|form| matches(form)) else { continue };
             piece.set = false;
-            // We may have added it again since. A removal by our protocol takes nothing from others.
+            // We may have added it again since. A removal with our protocol number cannot affect other programs'
+            // objects.
             piece.ours &= has_our_protocol(&form);
             if !piece.tracked {
                 piece.given_up = true;
@@ -227,7 +228,7 @@ impl KernelState {
             piece.repaired += 1;
             let slowed = !piece.budget.take(now);
             let may_be_ifdown = piece.hinders_ifup();
-            // The kernel never tells who has removed an IPv6 address: the time alone decides.
+            // The kernel never reports who removed an IPv6 address, so only the time decides.
             let is_ipv6 = matches!(&form, Form::Address(address) if address.ip.is_ipv6());
             let removal = (by.is_some() || is_ipv6).then_some((by, now));
             let before = std::mem::replace(&mut piece.removed, removal);
@@ -261,10 +262,10 @@ impl KernelState {
         form.is_some_and(|form| !self.works(form))
     }
 
-    // ---- what the kernel drops without a word -----------------------------------------------
+    // ---- routes that the kernel removes silently --------------------------------------------
 
-    /// An address was removed, by anybody. The kernel then also removes IPv4 routes with this source
-    /// address, and with an interface's last IPv4 address all IPv4 routes on it.
+    /// An address was removed, by any program. The kernel then also removes IPv4 routes with this source address, and
+    /// with an interface's last IPv4 address all IPv4 routes on it.
     pub(super) fn address_left(&mut self, ifindex: u32, ip: IpAddr, prefix_len: u8) {
         self.addresses.remove(ifindex, ip, prefix_len);
         if !self.addresses.has(ip) {
@@ -278,8 +279,8 @@ impl KernelState {
         }
     }
 
-    /// Notes which interfaces the kernel has chosen for a route of ours. The route is requested again with these: the
-    /// kernel may prefer others by then (a VMAC that has got an address), and would add a second route before the first.
+    /// Records the interfaces that the kernel chose for one of our routes. Later requests name them, because the kernel
+    /// may prefer others by then (a VMAC that got an address), and would add a second route before the first.
     pub(super) fn note_interfaces(&mut self, told: &netlink::Route) {
         let is_it = |ours: &netlink::Route| {
             ours.hops.iter().any(|hop| hop.ifindex.is_none())
@@ -296,13 +297,13 @@ impl KernelState {
         }
     }
 
-    /// Takes over what an earlier process has noted, for the routes that are held from the start.
+    /// Restores the interfaces that an earlier process recorded, for the routes that are held from the start.
     pub(crate) fn inherit_ways(&mut self, ways: HopInterfaces) {
         self.ways_changed = !ways.is_empty();
         self.inherited_ways = ways;
     }
 
-    /// What the next process has to know of [`Self::note_interfaces`], if there is news since the last call.
+    /// The results of [`Self::note_interfaces`] for the state store, if they have changed since the last call.
     pub(crate) fn ways(&mut self) -> Option<HopInterfaces> {
         if !std::mem::take(&mut self.ways_changed) {
             return None;
@@ -366,8 +367,8 @@ impl KernelState {
         self.request_again(doubtful, now);
     }
 
-    /// We are about to set addresses anew. The kernel removes the routes that have them as source, and may notify that:
-    /// those with `no_track` must not be given up for it.
+    /// Call this before adding addresses again. The kernel removes the routes that use them as the source, and may
+    /// report that. Routes with `no_track` must not be abandoned for this reason.
     pub(super) fn keep_untracked_routes(&mut self, is_leaving: impl Fn(IpAddr) -> bool, now: Time) {
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
             for (index, piece) in slot.pieces.iter_mut().enumerate() {
@@ -428,7 +429,7 @@ impl KernelState {
         }
     }
 
-    // ---- in time ----------------------------------------------------------------------------
+    // ---- timers -----------------------------------------------------------------------------
 
     /// Applies the consequences of monitored events.
     pub(super) fn catch_up(&mut self, now: Time) {
@@ -454,8 +455,7 @@ impl KernelState {
         self.goals.poll_timeout()
     }
 
-    /// Performs due retries. Returns those that the role must do itself; each must be answered with
-    /// [`Self::was_done`].
+    /// Performs due retries. Returns those that the role must do itself, and report with [`Self::was_done`].
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Vec<Goal> {
         let mut others = Vec::new();
         for goal in self.goals.due(now) {
@@ -476,7 +476,7 @@ impl KernelState {
         others
     }
 
-    /// The role has done a part, and does the next one after packets and timers had their turn.
+    /// Schedules the next slice of slow work, after packets and timers have been handled.
     pub(crate) fn go_on_with(&mut self, goal: Goal, now: Time) {
         self.goals.put_off(goal, now, BREATH);
     }

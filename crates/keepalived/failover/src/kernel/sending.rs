@@ -14,7 +14,7 @@ use super::{KernelNotice, KernelState, Owner};
 
 /// Requests per batch: small enough that timers are checked in between.
 const BATCH: usize = 512;
-/// An IPv6 address counts as so many requests: the kernel takes up to half a millisecond for one.
+/// An IPv6 address counts as this many requests: the kernel takes up to half a millisecond for one.
 const IPV6_ADDRESS: usize = 16;
 
 /// A queued request.
@@ -38,7 +38,7 @@ impl Job {
         }
     }
 
-    /// Whether it adds something that cannot stand beside an older form of itself. Only an IPv4 address can.
+    /// Whether it adds an object that cannot coexist with its older version. Only an IPv4 address can.
     fn needs_room(&self) -> bool {
         match &self.request {
             Request::AddAddress { address, .. } => address.ip.is_ipv6(),

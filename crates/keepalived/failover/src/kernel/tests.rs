@@ -20,7 +20,7 @@ use super::*;
 use crate::plan::{Holding, Machine};
 use crate::report::What;
 
-/// One kernel, looked at from the test and from the code.
+/// A fake kernel that the test and the code under test share.
 #[derive(Clone)]
 struct Shared(Rc<RefCell<FakeKernel>>);
 
@@ -63,13 +63,13 @@ impl Bench {
         Self { kernel, state, kept: None }
     }
 
-    /// The role dies, and the next life begins.
+    /// Simulates a crash and restart of the role.
     fn die(&mut self) {
         self.state = KernelState::new(Box::new(self.kernel.clone())).unwrap();
         self.state.inherit(self.kept.as_deref().unwrap_or_default());
     }
 
-    /// Sends everything and lets the news come in.
+    /// Sends all requests and handles the resulting events.
     fn settle(&mut self, now: Time) {
         for _ in 0..100 {
             while self.state.has_work() {
@@ -82,7 +82,7 @@ impl Bench {
             }
             self.hear(events, now);
         }
-        panic!("it never settles");
+        panic!("the events never end");
     }
 
     fn hear(&mut self, events: Vec<MonitorEvent>, now: Time) {
@@ -113,7 +113,7 @@ impl Bench {
         self.state.was_done(Goal::Known, read.is_ok(), now);
     }
 
-    /// Lets time pass until everything is as it shall be; returns when that was.
+    /// Advances the time until the desired state is reached, and returns that time.
     fn pursue(&mut self, mut now: Time) -> Time {
         for _ in 0..1000 {
             self.settle(now);
@@ -124,15 +124,15 @@ impl Bench {
                 self.read_again(now);
             }
         }
-        panic!("it is never as it shall be: {:?}", self.state.told());
+        panic!("the desired state is never reached: {:?}", self.state.told());
     }
 
-    /// Somebody else does something.
+    /// Applies a request as another program would.
     fn other_hand(&mut self, request: Request) {
         assert_eq!(self.kernel.0.borrow_mut().apply(&[request]), [Ok(())]);
     }
 
-    /// The kernel as it is now, without its faults.
+    /// A copy of the kernel, without its injected faults.
     fn look(&self) -> FakeKernel {
         let mut kernel = self.kernel.0.borrow().clone();
         kernel.relent();
@@ -158,7 +158,7 @@ impl Bench {
         self.look().addresses().unwrap().iter().map(|it| it.ip.to_string()).collect()
     }
 
-    /// Somebody else adds an address.
+    /// Adds an address as another program would.
     fn add_others(&mut self, ip: &str, prefix: u8, now: Time) {
         let address = Address { proto: 0, ..Address::new(1, ip.parse().unwrap(), prefix) };
         self.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
@@ -175,7 +175,7 @@ fn at(seconds: u64) -> Time {
     Time::from_millis(1000 * seconds)
 }
 
-/// What an instance with these lines inside holds.
+/// The objects of an instance with these configuration lines.
 fn holding(lines: &str) -> Holding {
     let text = format!("vrrp_instance A {{\n interface eth0\n virtual_router_id 1\n{lines}\n}}\n");
     let loaded = keepalived_conf::load_text(&text, &keepalived_conf::Options::default());
@@ -265,7 +265,7 @@ fn the_machines_address_stands_before_ours() {
     bench.add_others("198.51.100.2", 24, at(5));
     assert!(bench.state.overtaken().is_empty(), "the first one is the machine's");
     assert_eq!(bench.state.told(), []);
-    // The first of a subnet goes, and another instance has the second.
+    // A primary address is removed, and another instance has the secondary one.
     bench.state.define(B, vips(&["203.0.113.2/24"]));
     bench.state.hold(B);
     bench.settle(at(6));
@@ -284,7 +284,7 @@ fn a_new_address_in_their_subnet_moves_none_of_ours() {
     let mut ordered = bench.order();
     let requests = bench.requests();
     for (ip, prefix) in [("198.51.100.50", 24), ("203.0.113.12", 28), ("192.0.2.2", 32)] {
-        // The second time it is back.
+        // In the second round, the address returns.
         for seconds in [2, 3] {
             bench.add_others(ip, prefix, at(seconds));
             assert_eq!(bench.state.overtaken().len(), usize::from(prefix < 32), "{ip}");
@@ -297,7 +297,7 @@ fn a_new_address_in_their_subnet_moves_none_of_ours() {
         bench.state.overtaken();
         ordered.push(ip.to_owned());
     }
-    // The test's own: an address that came three times and went twice.
+    // Only the test's own requests: each address was added three times and removed twice.
     assert_eq!(bench.requests() - requests, 3 * 5);
 }
 
@@ -375,7 +375,7 @@ fn a_hand_that_removes_again_and_again_is_met_once_a_second() {
     bench.settle(at(3));
     assert!(!bench.addresses().is_empty());
     assert_eq!(bench.state.poll_timeout(), None);
-    // Slowed repairs are not told each time, and after a quiet while the next is at once.
+    // Delayed repairs are not all reported, and after a quiet period the next repair is immediate.
     bench.remove("198.51.100.7", 24, at(4));
     assert_eq!(bench.state.told(), []);
     bench.state.handle_timeout(at(5));
@@ -408,7 +408,7 @@ fn old_news_of_our_own_removal_is_no_theft() {
     bench.settle(at(1));
     bench.state.withdraw(A);
     bench.state.flush(at(2));
-    // MASTER again before the monitor has told of the removal.
+    // MASTER again before the monitor has reported the removal.
     bench.state.hold(A);
     bench.state.flush(at(2));
     let before = bench.requests();
@@ -426,7 +426,7 @@ fn late_news_of_what_we_added_and_removed_hides_nothing() {
  virtual_routes {\n 203.0.113.0/24 via 198.51.100.1 dev eth0\n }
  virtual_rules {\n from 203.0.113.0/24 table 5 priority 100\n }",
     );
-    // MASTER again after the first so many events.
+    // MASTER again after this many events.
     for heard in 0..=8 {
         let mut bench = Bench::new();
         bench.state.define(A, held.clone());
@@ -613,7 +613,7 @@ fn after_an_overrun_what_is_missing_is_put_back() {
     bench.settle(at(1));
     bench.other_hand(Request::DelAddress(Address::new(1, [198, 51, 100, 8].into(), 24)));
     bench.kernel.0.borrow_mut().lose_events();
-    // Reading anew may fail too.
+    // The dump may fail too.
     for error in [KernelError::TimedOut, KernelError::Unstable] {
         bench.kernel.0.borrow_mut().fail_next_dump(error);
     }

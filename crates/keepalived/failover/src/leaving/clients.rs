@@ -1,4 +1,4 @@
-//! `standfast handover`: keeps clients waiting until a successor is known, and what has happened to the connections.
+//! `standfast handover`: keeps clients waiting until the successor and the fate of the connections are known.
 
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -13,9 +13,9 @@ pub(crate) struct Clients(Vec<Client>);
 #[derive(Debug)]
 struct Client {
     routers: Vec<RouterId>,
-    /// Those that have no successor yet.
+    /// The routers that have no successor yet.
     awaited: Vec<RouterId>,
-    /// Its reply if all get one.
+    /// The reply if all routers get a successor.
     success: Option<Reply>,
     sender: SyncSender<Reply>,
 }
@@ -53,7 +53,7 @@ impl Clients {
         }
     }
 
-    /// Notes the event if it ends a handover. `router`: what the event has left of its router.
+    /// Records the event if it ends a handover. `router` returns the router's state after the event.
     pub(crate) fn follow(
         &mut self,
         event: &Event,
@@ -107,7 +107,7 @@ pub(super) fn reclaimed(
     })
 }
 
-/// The answer for a router that is handed over already. A handover that has failed must not succeed by being repeated.
+/// The reply for a router that is already handed over. A failed handover must not succeed by being repeated.
 pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     if all.routers.iter().any(|it| it.id == router && it.state == State::Fault) {
         return Reply::Done(format!(
@@ -125,7 +125,7 @@ pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     }
 }
 
-/// A member of a sync group has gone with the others, without a successor.
+/// The reply for a member of a sync group that was released with the others, without a successor.
 fn given_up(name: &str, when: &str) -> Reply {
     Reply::Error(format!(
         "{name} was released, but no node was seen to take over {when}\n\
@@ -134,9 +134,9 @@ fn given_up(name: &str, when: &str) -> Reply {
     ))
 }
 
-/// What speaks against the successor. A BACKUP is silent, and an advert does not say why its priority is low. But
-/// where checks can move the addresses, a healthy node has more than this one would have with a failed check. And one
-/// that was heard before has not lost a weight since.
+/// A warning if the successor may be unhealthy. A BACKUP sends nothing, and an advert does not explain a low priority.
+/// But if checks can move the addresses, a healthy node has a higher priority than this one would with a failed check,
+/// and its priority has not dropped by a weight since it was first seen.
 fn doubt(router: &RouterSnapshot) -> Option<String> {
     let master = router.master.as_ref()?;
     let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));

@@ -32,7 +32,7 @@ const PROXY_CLOSE_INTERVAL: Duration = Duration::from_millis(5);
 /// The most time for resets: enough for 100,000 connections.
 const RESET_TIME: Duration = Duration::from_secs(2);
 
-/// Virtual IPs, and what is around them on this machine.
+/// Virtual IPs, and the networks around them on this machine.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Site {
     /// The interface of each, or the parent of its VMAC, and the subnets there.
@@ -54,7 +54,7 @@ pub(super) struct Target {
 /// The thread's state.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
-    /// The addresses that the proxies take for leaving.
+    /// The addresses that the proxies treat as leaving.
     leaving: HashSet<IpAddr>,
     conntrack: Option<Conntrack>,
 }
@@ -75,7 +75,7 @@ impl Worker {
         }
         let mut datagrams = ask_proxies(&self.leaving, AddressAction::Leave).1;
         datagrams.extend(ask_proxies(&others, AddressAction::Count).1);
-        // The kernel cannot filter by that option, so it is only asked for where such sockets can work.
+        // The kernel cannot filter by that option, so it is only requested where such sockets can work.
         let transparent_except = may_have_policy_routing().then(|| site.local.clone());
         let selection = Selection { transparent_except, ..Selection::on(targets.keys().copied()) };
         let flows = datagrams.into_iter().chain(tcp_flows(&selection)?);
@@ -83,7 +83,7 @@ impl Worker {
         for [source, destination] in
             BTreeSet::from_iter(survey.addresses.values().filter_map(|it| it.sample))
         {
-            // A stateful firewall then drops the probe, and the obstacle says so.
+            // A stateful firewall then drops the probe, which is reported as an obstacle.
             if let Err(error) = self.establish(source, destination) {
                 log::debug!("cannot make the probe of a drain count as established: {error}");
             }
@@ -191,7 +191,7 @@ pub(super) fn tcp_flows(
     Ok(all.map(|it| Flow { protocol: TCP, local: it.local, peer: it.peer }))
 }
 
-/// What is open on these addresses, for a dry run.
+/// The open connections on these addresses, for a dry run.
 ///
 /// # Errors
 /// The kernel cannot list TCP sockets.
@@ -211,7 +211,7 @@ pub(super) fn by_port(addresses: &[IpAddr]) -> Result<Vec<OpenConnections>, Kern
     Ok(all.collect())
 }
 
-/// Addresses whose connections are to be closed, and whether each is back. Clones share that.
+/// Addresses whose connections are to be closed, and whether each has returned. Clones share the flags.
 #[derive(Clone, Debug)]
 pub(super) struct Close(Arc<HashMap<IpAddr, AtomicBool>>);
 

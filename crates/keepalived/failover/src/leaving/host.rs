@@ -1,4 +1,4 @@
-//! The facts about this machine that the core and the threads need.
+//! The information about this machine that the core and the threads need.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -106,7 +106,7 @@ impl View<'_> {
         scopes.iter().map(target).collect()
     }
 
-    /// What is around these virtual IPs. They may have left.
+    /// The networks around these virtual IPs, which may have left already.
     pub(super) fn site(&self, addresses: impl Iterator<Item = IpAddr>) -> Site {
         let configured = self.configured();
         let mut own_by_link = HashMap::new();
@@ -138,7 +138,7 @@ impl View<'_> {
         Site { links, local: own.iter().map(|it| it.address).chain(virtual_ips).collect(), own }
     }
 
-    /// How the packets of offered addresses would reach their node. Adds the reason for each that they cannot.
+    /// The forwarding path for each offered address. Adds the reason to `refused` for each that has none.
     pub(super) fn paths(
         &self,
         offers: &[Offer],
@@ -166,7 +166,7 @@ impl View<'_> {
         self.routers.plan(self.plan, router).map(|it| &it.holding)
     }
 
-    /// The line of each virtual IP. If several instances have it, that of one that holds it.
+    /// The configuration of each virtual IP. If several instances have it, one that holds it is preferred.
     fn configured(&self) -> HashMap<IpAddr, &Address> {
         let mut all = HashMap::new();
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {

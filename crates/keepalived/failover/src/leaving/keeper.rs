@@ -1,4 +1,4 @@
-//! Lets this machine use addresses that it no longer has, without neighbours learning of that.
+//! Lets this machine use addresses that it no longer has, without neighbours noticing.
 //!
 //! Each gets a `local` route instead of an address. So `ip address`, scripts and routing daemons see it leave as
 //! always, and no neighbour solicitation is answered. An [`ArpGuard`] does the same for ARP, and a [`Detour`] sends
@@ -46,7 +46,7 @@ impl Keeper {
     /// `resumed`: the addresses that an earlier process was draining. Connections to their new master continue.
     ///
     /// # Errors
-    /// What this machine lacks.
+    /// The feature that this machine lacks.
     pub(super) fn create(resumed: &HashSet<IpAddr>) -> Result<Self, String> {
         let pid = std::process::id();
         // A ruleset that was saved with this table cannot be loaded while one of the same name exists.
@@ -85,10 +85,7 @@ impl Keeper {
         })
     }
 
-    /// Brings the kernel in line with the core.
-    ///
-    /// # Errors
-    /// The kernel's error.
+    /// Applies the state that the core requests.
     pub(super) fn keep(&mut self, kept: &Kept, kernel: &mut KernelState) -> Result<(), String> {
         let uplink = |it: &Endpoint| {
             let mtu = kernel.link_at(it.ifindex).map(|link| link.mtu);
@@ -145,7 +142,7 @@ impl Keeper {
         kernel.apply(&requests).into_iter().collect()
     }
 
-    /// How far the probes with this token have come for each address.
+    /// How far the probes with this token got, for each address.
     pub(super) fn proofs(&mut self, endpoints: &[Endpoint], token: u64) -> HashMap<IpAddr, Proof> {
         let room = MAX_PROBES - self.received.len();
         self.received.extend(self.probes.receive().into_iter().take(room));

@@ -1,4 +1,4 @@
-//! Resets connections on the timing thread, in the moment before their addresses must go.
+//! Resets connections on the timing thread, just before their addresses are removed.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -8,7 +8,7 @@ use vrrp::{Secret, Transport, Version};
 
 use super::*;
 
-/// A machine with one interface and nobody but root.
+/// A machine with one interface.
 struct Bench {
     sources: Vec<(&'static str, IpAddr)>,
 }
@@ -93,7 +93,7 @@ fn instance(lines: &str) -> String {
     )
 }
 
-/// Kind, name, weight and direction of everything that the first router depends on.
+/// Kind, name, weight and direction of each object that the first router tracks.
 fn tracks(plan: &Plan) -> Vec<(TrackKind, &str, Option<i32>, bool)> {
     plan.engine.routers[0]
         .tracks
@@ -155,7 +155,7 @@ fn a_missing_source_counts_where_it_is_tracked_or_peers_send_to_it() {
     assert_eq!(plan_of(&instance(&tracked)).1.engine.routers[0].source, None);
     let unicast = " unicast_src_ip 198.51.100.9\n unicast_peer {\n 198.51.100.2\n }";
     assert_eq!(plan_of(&instance(unicast)).1.engine.routers[0].source, None);
-    // An owner has its source as a virtual address, and brings it itself.
+    // An owner's source is a virtual address, which it adds itself.
     let owner = instance(&format!(
         "{unicast}\n priority 255\n virtual_ipaddress {{\n 198.51.100.9/24\n }}"
     ));
@@ -209,7 +209,7 @@ fn one_way_of_several_is_no_fault() {
     assert_eq!(tracks(&plan), [(TrackKind::Interface, "eth0", None, false)]);
     let routes = " virtual_routes {\n default via 192.0.2.8 or 192.0.2.9 dev eth1\n }";
     let (_, plan) = plan_of(&instance(routes));
-    assert_eq!(tracks(&plan)[1..], [(TrackKind::Interface, "eth1", None, false)], "all go there");
+    assert_eq!(tracks(&plan)[1..], [(TrackKind::Interface, "eth1", None, false)], "common interface");
 }
 
 #[test]

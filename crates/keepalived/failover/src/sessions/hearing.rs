@@ -1,6 +1,6 @@
-//! Detects periods in which this machine cannot receive packets, so that a BFD failure says nothing about the
-//! master. While ufw or a script loads a firewall, the policy is drop and no rule exists yet. Likewise, a migrated
-//! virtual machine resumes before its network does.
+//! Detects periods in which this machine cannot receive packets, so that a BFD timeout does not prove that the master
+//! has failed. While ufw or a script loads a firewall, the policy is drop and no rule exists yet. A migrated virtual
+//! machine also resumes before its network does.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -8,49 +8,49 @@ use std::time::Duration;
 
 use vrrp::Time;
 
-/// How long a packet to ourselves may take. Unless the kernel is busy, it is there when it has been sent.
+/// Timeout of a loopback probe. Unless the kernel is busy, it arrives before the send call returns.
 const WAY: Duration = Duration::from_millis(5);
-/// How long a dropped packet stands for further ones. Sessions come and go together, and a wait for each would hold up
-/// the packets by which others watch us.
+/// How long the result of a dropped probe is reused. Sessions fail together, and a probe for each would delay the
+/// packets by which other nodes monitor us.
 const DROPPED_FOR: Duration = Duration::from_millis(100);
-/// Who is woken so late has stood still.
+/// A wake-up this late counts as a stall.
 const STILL: Duration = Duration::from_millis(100);
-/// How long after that a silence that began with it may be noticed: well more than the detection time.
+/// How long after a stall a timeout is attributed to it: well above the detection time.
 const AFTER_STILL: Duration = Duration::from_millis(500);
 
-/// What is known of this machine's own hearing.
+/// Whether this machine can receive packets.
 #[derive(Debug, Default)]
 pub(crate) struct Hearing {
     /// For IPv4 and IPv6.
     loopbacks: [Loopback; 2],
-    /// When the last standstill ended.
+    /// When the last stall ended.
     woke_at: Option<Time>,
 }
 
-/// What became of packets to ourselves.
+/// The results of loopback probes.
 #[derive(Debug, Default)]
 struct Loopback {
-    /// One arrived when a neighbour was heard. Some filters never let one pass.
+    /// A probe arrived while a neighbour was reachable. Some firewalls always drop them.
     has_passed: bool,
-    /// When one was dropped last.
+    /// When a probe was last dropped.
     dropped_at: Option<Time>,
 }
 
 impl Hearing {
-    /// This neighbour is heard: notes what passes while all is well.
+    /// Records whether probes pass while this neighbour is known to be reachable.
     pub(crate) fn note(&mut self, neighbour: IpAddr, now: Time) {
         let loopback = &mut self.loopbacks[usize::from(neighbour.is_ipv6())];
         loopback.has_passed = loopback.passes(neighbour, now) == Some(true);
     }
 
-    /// This process runs again, `late` after it was due.
+    /// Records that this process woke up `late` after its deadline.
     pub(crate) fn note_waking(&mut self, late: Duration, now: Time) {
         if late >= STILL {
             self.woke_at = Some(now);
         }
     }
 
-    /// Why the silence of this neighbour says nothing about it, for the log.
+    /// The local cause that may explain a timeout of this neighbour, for the log.
     pub(crate) fn excuse(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
         if self.woke_at.is_some_and(|at| now.since(at) < AFTER_STILL) {
             return Some("after this node stalled");
@@ -58,9 +58,9 @@ impl Hearing {
         self.is_lost(neighbour, now).then_some("while the local firewall drops all input")
     }
 
-    /// Whether the filter has closed since, so that this neighbour cannot be heard.
+    /// Whether the firewall has started to drop input since the neighbour was reachable.
     fn is_lost(&mut self, neighbour: IpAddr, now: Time) -> bool {
-        // The filter may have opened while we waited for a packet of the other family, too late for the neighbour's.
+        // The firewall may have opened during the other family's probe, too late for the neighbour's packet.
         let was_closed = self.loopbacks.iter().any(|it| it.has_passed && it.has_just_dropped(now));
         let loopback = &mut self.loopbacks[usize::from(neighbour.is_ipv6())];
         loopback.has_passed && (was_closed || loopback.passes(neighbour, now) == Some(false))
@@ -72,7 +72,7 @@ impl Loopback {
         self.dropped_at.is_some_and(|at| now.since(at) < DROPPED_FOR)
     }
 
-    /// Whether the filter lets a packet pass; `None` if that cannot be tried.
+    /// Whether the firewall lets a probe pass; `None` if none can be sent.
     fn passes(&mut self, like: IpAddr, now: Time) -> Option<bool> {
         if self.has_just_dropped(now) {
             return Some(false);
@@ -88,7 +88,7 @@ impl Loopback {
     }
 }
 
-/// Sends a packet to ourselves, in the family of this address, and receives it.
+/// Sends and receives a loopback packet in the family of this address.
 fn echo(like: IpAddr) -> io::Result<()> {
     let own: IpAddr = match like {
         IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),

@@ -14,7 +14,7 @@ use wire::Family;
 
 use super::TOKENS;
 
-/// How soon a port that another program has is tried again.
+/// The retry interval for a port that another program uses.
 const RETRY: Duration = Duration::from_secs(1);
 /// How many packets are read with one system call.
 pub(super) const BATCH: usize = 8;
@@ -25,12 +25,12 @@ pub(super) struct Sockets {
     receivers: BTreeMap<u64, Receiver>,
     senders: [Option<Sender>; 2],
     batch: RecvBatch,
-    /// Ports that could not be opened, which was told, and why.
+    /// Ports that could not be opened, with the error, which was logged.
     refused: BTreeMap<u64, io::ErrorKind>,
     retry_at: Option<Time>,
-    /// Packets do not wake us.
+    /// The receivers are not registered with the event loop.
     are_quiet: bool,
-    /// Sessions whose packets cannot be sent, which was told.
+    /// Sessions whose send error was logged.
     unsent: HashSet<Key>,
 }
 
@@ -39,7 +39,7 @@ impl Default for Sockets {
         Self {
             receivers: BTreeMap::new(),
             senders: [None, None],
-            // What is behind a packet is padding.
+            // Bytes after a control packet are padding.
             batch: RecvBatch::new(BATCH, 64),
             refused: BTreeMap::new(),
             retry_at: None,
@@ -72,7 +72,7 @@ impl Sockets {
         notices.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Opens what sessions with these neighbours need, and closes the rest. Returns new complaints.
+    /// Opens the ports that sessions with these neighbours need, and closes the rest. Returns new errors.
     pub(super) fn open(
         &mut self,
         needed: impl Iterator<Item = (Hops, IpAddr)>,
@@ -84,7 +84,7 @@ impl Sockets {
             .map(|it| (token(it), it))
             .collect();
         self.be_quiet(false, events);
-        // A closed descriptor leaves the event loop by itself.
+        // Closing a descriptor also deregisters it.
         self.receivers.retain(|token, _| needed.contains_key(token));
         self.refused.retain(|token, _| needed.contains_key(token));
         self.retry_at = None;
@@ -110,7 +110,7 @@ impl Sockets {
         complaints
     }
 
-    /// Whether packets wait until somebody is awake.
+    /// Sets whether packets wait for the next turn instead of waking the event loop.
     pub(super) fn be_quiet(&mut self, quiet: bool, events: &EventLoop) {
         if self.are_quiet == quiet {
             return;
@@ -127,7 +127,7 @@ impl Sockets {
         self.are_quiet = quiet;
     }
 
-    /// The sockets that packets may wait in.
+    /// The tokens of the sockets that must be polled, because they do not wake the event loop.
     pub(super) fn quiet(&self) -> Vec<u64> {
         self.receivers.keys().copied().filter(|_| self.are_quiet).collect()
     }
@@ -141,11 +141,10 @@ impl Sockets {
         count == self.batch.capacity()
     }
 
-    /// Sends packets, with one system call for each socket. What cannot be sent is told once: the
-    /// neighbour will miss it.
+    /// Sends packets, with one system call for each socket. A send error is logged once for each session.
     ///
-    /// Those of [`Hops::Private`] leave from the port that they go to. To a packet filter both directions are then one
-    /// established connection, and firewalld lets nothing else pass while it reloads: a master would seem dead.
+    /// [`Hops::Private`] packets use their destination port as the source port, so that a firewall sees one established
+    /// connection. firewalld passes nothing else while it reloads, and a master would seem dead.
     pub(super) fn send(&mut self, packets: &[Transmit], index_of: impl Fn(&Key) -> Option<u32>) {
         for (family, is_private) in
             [(Family::V4, true), (Family::V6, true), (Family::V4, false), (Family::V6, false)]
@@ -154,7 +153,7 @@ impl Sockets {
                 Family::of(&key.remote) == family && (key.hops == Hops::Private) == is_private
             };
             let due: Vec<&Transmit> = packets.iter().filter(|it| is_due(&it.key)).collect();
-            // Where another daemon has the port, the neighbour would take our packets for those of that one.
+            // If another daemon has the port, the neighbour would mistake our packets for that daemon's.
             let is_foreign =
                 is_private && self.refused.contains_key(&token((Hops::Private, family)));
             if due.is_empty() || is_foreign {
@@ -199,7 +198,7 @@ impl Sockets {
 
 fn open(token: u64, family: Family, hops: Hops, events: &EventLoop) -> io::Result<Receiver> {
     let receiver = Receiver::open(family, hops.port())?;
-    // A MASTER whose source address is away for a moment goes on with its adverts, and must not seem dead.
+    // A MASTER keeps sending adverts while its source address is briefly missing, and must not seem dead.
     if hops == Hops::Private
         && let Err(error) = receiver.allow_any_source(family)
     {

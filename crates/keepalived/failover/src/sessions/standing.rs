@@ -6,39 +6,39 @@ use std::time::Duration;
 use bfd::{Session, State};
 use vrrp::Time;
 
-/// A neighbour has the time of so many slow packets (`idle_tx`) to bring a session up.
+/// A neighbour gets this many idle intervals (`idle_tx`) to bring a session up.
 const PACKETS: u32 = 3;
 
-/// What was told of a session's path.
+/// The reported state of a session's path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standing {
-    /// Whether it works; `None`: not known yet.
+    /// Whether the path works; `None`: not known yet.
     pub(super) works: Option<bool>,
-    /// Until then a session that is not up changes nothing.
+    /// The end of the grace period, in which a session that is not up changes nothing.
     until: Option<Time>,
 }
 
 impl Standing {
-    /// For a session that begins, or goes on from an earlier process, while the node is at work: what was
-    /// known stays until the neighbour had time to answer.
+    /// For a session that starts or resumes on a running node: the known state stays until the neighbour has had time
+    /// to respond.
     pub(super) fn patient(known: Option<bool>, session: &Session, now: Time) -> Self {
         Self { works: known, until: Some(now + patience(session)) }
     }
 
-    /// Takes note of the session's state. `ended`: the neighbour ended it on purpose. Returns whether
+    /// Applies the session's state. `ended`: the neighbour shut it down administratively. Returns whether
     /// [`Standing::works`] has changed.
     pub(super) fn look(&mut self, state: State, ended: bool, session: &Session, now: Time) -> bool {
         let before = self.works;
         match (state, self.until) {
             (State::Up, until) => {
-                // One that goes on from an earlier process is up only until it proves otherwise.
+                // A resumed session keeps its grace period until it has received a packet.
                 let is_proven = session.counters().received > 0;
                 self.works = Some(true);
                 self.until = until.filter(|at| !is_proven && *at > now);
             }
             _ if ended => self.until = None,
             (_, Some(until)) if until > now => {}
-            // The neighbour speaks again after it had ended the session.
+            // The neighbour is sending again after its shutdown.
             (State::Init, None) if before != Some(false) => {
                 self.until = Some(now + patience(session));
             }
@@ -47,7 +47,7 @@ impl Standing {
         self.works != before
     }
 
-    /// When to look again.
+    /// When to call [`Self::look`] again.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.until
     }
@@ -94,7 +94,7 @@ mod tests {
         nodes: [Sessions; 2],
         id: SessionId,
         standing: Standing,
-        /// What was told, and after how many milliseconds.
+        /// The reported states, each with its time in milliseconds.
         told: Vec<(Option<bool>, u64)>,
     }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     impl Link {
-        /// Both have a session, and this node begins to follow it.
+        /// Creates this node's session, with a known previous state.
         fn new(known: Option<bool>) -> Self {
             let (now, mut nodes) = (Time::from_millis(0), [Sessions::new(1), Sessions::new(2)]);
             let id = nodes[0].add(key(0), SETTINGS, now);
@@ -125,7 +125,7 @@ mod tests {
             self.nodes[1].remove(id, self.now);
         }
 
-        /// The process of this node dies, and another one goes on after that time.
+        /// Kills this node's process, and resumes in a new one after the given time.
         fn crash(&mut self, away: Duration) {
             let saved = self.nodes[0].session(self.id).unwrap().save();
             self.nodes[0] = Sessions::new(3);
@@ -175,7 +175,7 @@ mod tests {
                 if self.standing.poll_timeout().is_some_and(|at| at <= self.now) {
                     self.look(None);
                     let next = self.standing.poll_timeout();
-                    assert!(next.is_none_or(|at| at > self.now), "it would look for ever");
+                    assert!(next.is_none_or(|at| at > self.now), "the timer did not advance");
                 }
                 self.now += MS;
             }
@@ -199,7 +199,7 @@ mod tests {
         link.nodes[1] = Sessions::new(4);
         link.run(100 * MS);
         assert!(matches!(*link.told, [(Some(false), 6500..6600)]), "{:?}", link.told);
-        // Who never answers is down at last.
+        // A neighbour that never responds is down after the grace period.
         let mut link = Link::new(None);
         link.run(5000 * MS);
         assert_eq!(link.told, [(Some(false), 3000)]);
@@ -212,12 +212,12 @@ mod tests {
         link.run(5000 * MS);
         let told = link.told.clone();
         assert!(matches!(*told, [(Some(true), _)]), "{told:?}");
-        // The neighbour misses it, and needs a second to come back.
+        // The neighbour's session times out, and needs a second to recover.
         link.crash(200 * MS);
         link.run(5000 * MS);
         assert_eq!((link.state(), &link.told), (State::Up, &told));
-        assert!(link.nodes[0].session(link.id).unwrap().counters().failures > 0, "it was missed");
-        // A path that was cut meanwhile is down after the patience.
+        assert!(link.nodes[0].session(link.id).unwrap().counters().failures > 0, "no timeout");
+        // A path that was cut meanwhile is down after the grace period.
         link.nodes[1] = Sessions::new(4);
         link.crash(20 * MS);
         link.run(5000 * MS);
@@ -232,7 +232,7 @@ mod tests {
         link.neighbor_ends();
         link.run(10_000 * MS);
         assert_eq!((link.state(), link.told.len()), (State::Down, 1), "{:?}", link.told);
-        // The next process knows it too.
+        // The shutdown survives a restart.
         link.crash(100 * MS);
         link.run(10_000 * MS);
         assert_eq!((link.state(), link.told.len()), (State::Down, 1), "{:?}", link.told);

@@ -1,4 +1,4 @@
-//! The daemons on an IPVS in memory, and what a configuration makes of them.
+//! Tests of the sync daemons against an in-memory IPVS, and of their settings.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use netlink::ipvs::{DestinationState, FakeIpvs, ServiceKey, ServiceState, Timeou
 
 use super::*;
 
-/// One IPVS, opened again and again.
+/// One IPVS that can be opened repeatedly.
 #[derive(Clone, Default)]
 struct Shared(Rc<RefCell<FakeIpvs>>);
 
@@ -84,7 +84,7 @@ fn the_id_is_the_instance_s_unless_it_is_given() {
     assert_eq!(all.unwrap().master, expected);
 }
 
-/// As Keepalived 2.2.7: in a mixed pair a backup with another id drops what the master sends.
+/// As in Keepalived 2.2.7: in a mixed pair, a backup with another id drops what the master sends.
 #[test]
 fn old_spellings_have_keepalived_s_ids() {
     let id = |text: &str| settings(&model(text)).unwrap().master.sync_id;
@@ -96,7 +96,7 @@ fn old_spellings_have_keepalived_s_ids() {
 fn what_is_not_tied_to_an_instance_is_the_balancer_s() {
     let untied = model(&global("eth0 id 5"));
     assert_eq!(settings(&untied), None);
-    // Which runs for them alone, without any virtual server.
+    // The balancer then runs even without a virtual server.
     assert!(belongs_to_the_balancer(&untied));
     assert!(!belongs_to_the_balancer(&model(&global("eth0 VI_1"))));
     assert_eq!(settings(&model(INSTANCE)), None);

@@ -6,7 +6,7 @@ use wire::Family;
 
 use super::{Devices, wanted};
 
-/// The kernel setting that switches it off.
+/// The kernel setting that disables IPv6.
 pub(super) fn key(name: &str) -> String {
     format!("net/ipv6/conf/{name}/disable_ipv6")
 }
@@ -15,23 +15,23 @@ fn is_off(name: &str) -> bool {
     sys::sysctl::read(&key(name)).is_ok_and(|it| it != "0")
 }
 
-/// The interface below one of ours.
+/// The parent of a managed interface.
 #[derive(Clone, Debug)]
 pub(super) struct Below {
     name: String,
-    /// Whether it had IPv6 when ours was last seen with it. If not, it has no routes to lose.
+    /// Whether it had IPv6 when ours last did. If not, it has no routes to lose.
     had_ipv6: bool,
 }
 
 impl Devices {
-    /// Switches IPv6 on where it is needed, once the packet filter knows the interfaces. A router's kernel reports its
-    /// multicast groups at once, and switches would learn the virtual MAC at a BACKUP's port. `false` if that fails.
+    /// Enables IPv6 where it is needed; `false` if that fails. Call it once the firewall covers the interfaces: the
+    /// kernel reports multicast groups immediately, and switches would learn the virtual MAC at a BACKUP's port.
     pub(crate) fn enable_ipv6(&mut self, model: &Model) -> bool {
         let mut is_done = true;
         for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
             if self.made(device.name) && !self.with_ipv6.contains_key(device.name) {
                 let has_ipv6 = !is_off(device.parent);
-                // The process before has left it off: the routes are still missing.
+                // The previous process left it off, and the routes are still missing.
                 let stays_off = !has_ipv6 && self.lack_of_ipv6(device.name).is_some();
                 let below =
                     Below { name: device.parent.to_owned(), had_ipv6: has_ipv6 || stays_off };
@@ -49,17 +49,17 @@ impl Devices {
         is_done
     }
 
-    /// Whether [`Self::restore_ipv6`] has anything to look at.
+    /// Whether [`Self::restore_ipv6`] has anything to check.
     pub(crate) fn has_ipv6(&self) -> bool {
         !self.with_ipv6.is_empty()
     }
 
-    /// Each write of `all/disable_ipv6 = 1` reaches our interfaces too, and nobody else switches them on again.
-    /// Not while the interface below has lost IPv6 too: the routes to the clients have gone with it.
-    /// Returns whether [`Self::lack_of_ipv6`] has other answers now.
+    /// Enables IPv6 again after a write of `all/disable_ipv6 = 1`, which also affects our interfaces. It stays off
+    /// while the parent has lost IPv6 too, because the routes to the clients are gone. Returns whether the results of
+    /// [`Self::lack_of_ipv6`] have changed.
     pub(crate) fn restore_ipv6(&mut self) -> bool {
         for (name, below) in &mut self.with_ipv6 {
-            // In this order: a write of `all` between the two must not pass for one of the interface below alone.
+            // Read in this order: a write of `all` between the reads must not look like a change of the parent alone.
             let has_ipv6 = !is_off(&below.name);
             if has_ipv6 != below.had_ipv6 && sys::sysctl::read(&key(name)).is_ok_and(|it| it == "0")
             {
@@ -88,14 +88,14 @@ impl Devices {
         self.refused_ipv6 != before
     }
 
-    /// Whether it is news for [`Self::restore_ipv6`] that an interface has IPv6.
+    /// Whether [`Self::restore_ipv6`] should run when this interface gets IPv6.
     pub(crate) fn awaits_ipv6_of(&self, parent: &str) -> bool {
         self.with_ipv6.iter().any(|(name, below)| {
             below.name == parent && (!below.had_ipv6 || self.refused_ipv6.contains_key(name))
         })
     }
 
-    /// Says so if IPv6 is off for one of our interfaces, and [`Self::restore_ipv6`] has not switched it on.
+    /// The error message if IPv6 is off on one of our interfaces, and [`Self::restore_ipv6`] has not enabled it.
     pub(crate) fn lack_of_ipv6(&self, name: &str) -> Option<String> {
         self.refused_ipv6.get(name).filter(|_| is_off(name)).cloned()
     }

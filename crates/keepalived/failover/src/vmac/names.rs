@@ -8,7 +8,7 @@ use wire::Family;
 
 use super::wanted::{Device, wanted};
 
-/// The `new` configuration with the names that its VMACs keep over a reload, if they have those of the `old` one.
+/// The `new` configuration with the names that its VMACs keep in a reload from the `old` one.
 pub fn with_kept_names(old: &Model, new: &Model) -> Model {
     let devices = wanted(old);
     let made: Vec<&str> = devices.iter().map(|it| it.name).collect();
@@ -22,9 +22,9 @@ pub fn with_kept_names(old: &Model, new: &Model) -> Model {
     model
 }
 
-/// New names by the configured ones, so that the VMACs which we have `made` stay: generated names depend on the order
-/// of the instances. An interface whose name stays with another one gets a free one. `is` tells whether the interface
-/// of a name is that device.
+/// Maps configured names to new ones, so that the VMACs in `made` are kept: generated names depend on the order of the
+/// instances. An interface whose name is kept by another gets a free one. `is` returns whether the interface with a
+/// name is that device.
 pub(super) fn kept(
     model: &Model,
     made: &[&str],
@@ -35,7 +35,7 @@ pub(super) fn kept(
         devices.iter().partition(|device| written.contains(device.name) || is(device, device.name));
     let mut taken: HashSet<String> = settled.iter().map(|it| it.name.to_owned()).collect();
     let mut names: BTreeMap<String, String> = BTreeMap::new();
-    // Nothing tells the ipvlans of an interface apart.
+    // The ipvlans of an interface cannot be distinguished.
     for device in open.iter().filter(|it| it.is_vmac()) {
         let own = made
             .iter()
@@ -56,7 +56,7 @@ pub(super) fn kept(
     names
 }
 
-/// The names that the configuration gives or relies on: they mean what they mean at a start.
+/// The names that the configuration sets or refers to, which must mean the same as after a start.
 fn written(model: &Model) -> HashSet<&str> {
     let mut names: HashSet<&str> = model.interfaces().into_iter().collect();
     let naming = model.vrrp.iter().filter(|it| it.names_its_device);
@@ -75,8 +75,7 @@ fn candidates(device: &Device<'_>) -> impl Iterator<Item = String> {
     device_names(device.prefix, device.vrid, family)
 }
 
-/// New names by the configured ones. `is_foreign` tells whether a device cannot have a name, because an interface has
-/// it that is not ours.
+/// Maps configured names that are taken to free ones. `is_foreign` returns whether a foreign interface has a name.
 pub(super) fn instead(
     devices: &[Device<'_>],
     is_foreign: impl Fn(&Device<'_>, &str) -> bool,
@@ -94,7 +93,7 @@ pub(super) fn instead(
     names
 }
 
-/// Changes the names of interfaces of ours.
+/// Renames our interfaces in the model.
 pub(super) fn change(model: &mut Model, names: &BTreeMap<String, String>) {
     if names.is_empty() {
         return;
@@ -125,7 +124,7 @@ mod tests {
 
     const MAC: [u8; 6] = [0, 0, 0x5e, 0, 1, 51];
 
-    /// What the VMACs of an instance on eth0 with an address on eth1 are called, and the interfaces that are left.
+    /// The VMAC names of an instance on eth0 with an address on eth1, and the interfaces that remain.
     fn settled(there: &[(&str, u32, [u8; 6])], made: &[&str], name: &str) -> (String, String) {
         let text = format!(
             "vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n use_vmac {name}\n use_vmac_addr
@@ -167,10 +166,10 @@ mod tests {
         };
         is(settled(&left, &[], ""), ("vrrp.51 vrrp1.51", "vrrp.51 vrrp1.51"));
         is(settled(&left, &[], "vip"), ("vip vrrp.51", ""));
-        // The numbers have changed their places.
+        // The generated numbers differ from the previous run.
         let left = [("vrrp1.51", 3, MAC), ("vrrp2.51", 2, MAC)];
         is(settled(&left, &[], ""), ("vrrp.51 vrrp2.51", "vrrp1.51"));
-        // What this process has made keeps its name, or is retired later.
+        // An interface that this process created keeps its name, or is retired later.
         is(
             settled(&left, &["vrrp1.51", "vrrp2.51"], ""),
             ("vrrp.51 vrrp2.51", "vrrp1.51 vrrp2.51"),
@@ -240,7 +239,7 @@ mod tests {
         assert_eq!((kernel.index_of("vrrp.51"), kernel.index_of("mv0")), (Some(3), None));
     }
 
-    /// Somebody took the name after the configuration was settled.
+    /// Another program took the name after the names were chosen.
     #[test]
     fn no_address_gets_on_a_foreign_interface() {
         let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n use_vmac eth1\n}\n";

@@ -11,14 +11,13 @@ use wire::Family;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Device<'m> {
     pub(crate) name: &'m str,
-    /// The interface below.
     pub(crate) parent: &'m str,
     pub(super) kind: Kind,
     group: Option<u32>,
-    /// How a generated name begins, and the virtual router for its end.
+    /// The prefix of a generated name, and the VRID that ends it.
     pub(super) prefix: &'m str,
     pub(super) vrid: u8,
-    /// Of the addresses that it may hold.
+    /// The families of the addresses that it may hold.
     pub(crate) families: Vec<Family>,
 }
 
@@ -64,7 +63,7 @@ pub(crate) fn wanted(model: &Model) -> Vec<Device<'_>> {
     devices
 }
 
-/// That of `use_vmac` or `use_ipvlan`.
+/// The interface of `use_vmac` or `use_ipvlan`.
 fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     let device = instance.own_device.as_ref()?;
     let (kind, group) = match device {
@@ -86,15 +85,14 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     Some(Device { name, parent, kind, group, prefix, vrid, families: vec![instance.family] })
 }
 
-/// Whether an interface is where one that is made on `parent` would be.
+/// Whether an interface is attached where one created on `parent` would be.
 pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
-    // The kernel puts a macvlan on a macvlan, as containers have, beside it: on the interface below both.
+    // A macvlan that is created on a macvlan, as in a container, is attached to the parent of that macvlan.
     let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
     link.parent == below
 }
 
 impl Device<'_> {
-    /// Whether this is a VMAC.
     pub(crate) fn is_vmac(&self) -> bool {
         matches!(self.kind, Kind::Vmac(_))
     }
@@ -105,7 +103,7 @@ impl Device<'_> {
         address.map(|own| netlink::Address::new(ifindex, own.address, own.prefix))
     }
 
-    /// The request that creates it, by default in the group of the interface below.
+    /// The request that creates it, by default in its parent's group.
     pub(super) fn request(&self, parent: &Link) -> Request {
         let (name, group) = (self.name.to_owned(), self.group.or(Some(parent.group)));
         let parent = parent.index;
@@ -115,7 +113,7 @@ impl Device<'_> {
         }
     }
 
-    /// Whether an interface is this one, whatever its name: by kind, MAC and the interface below.
+    /// Whether an interface matches this one by kind, MAC and parent, whatever its name.
     pub(super) fn is(&self, link: &Link, parent: &Link) -> bool {
         let is_it = match self.kind {
             Kind::Vmac(mac) => link.kind == LinkKind::Macvlan && link.hw_address == mac,
@@ -124,8 +122,8 @@ impl Device<'_> {
         is_it && is_on(link, parent)
     }
 
-    /// Whether an interface has the place that this one needs: the kernel takes a MAC once on each interface, and no
-    /// ipvlan beside the VMAC that the router had before. One that the configuration wants there too is not to go.
+    /// Whether an interface prevents creating this one: the kernel allows a MAC once per parent, and no ipvlan beside
+    /// the router's former VMAC. An interface that the configuration also wants does not count.
     pub(super) fn is_blocked_by(&self, link: &Link, parent: &Link, wanted: &[Self]) -> bool {
         if !self.is_vmac() {
             let is_wanted = |it: &Self| it.parent == self.parent && it.is(link, parent);
@@ -176,7 +174,7 @@ mod tests {
         let expected =
             [("vrrp.51", "eth0", v4.clone()), ("vrrp1.51", "eth1", v4), ("vrrp6.51", "eth1", v6)];
         assert_eq!(shown(&both), expected);
-        // A MAC of one's own serves both families.
+        // A configured MAC serves both families.
         let own_mac = model(" use_vmac vip 02:00:00:00:00:07\n use_vmac_addr");
         assert_eq!(shown(&own_mac)[1..], [("vrrp.51", "eth1", vec![Family::V4, Family::V6])]);
     }

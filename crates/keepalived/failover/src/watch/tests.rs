@@ -12,7 +12,7 @@ struct Node {
     address: IpAddr,
     watch: Watch,
     sessions: Sessions,
-    /// It speaks BFD, and shares a virtual router with everybody.
+    /// It supports BFD, and shares a virtual router with all nodes.
     answers: bool,
     sent: usize,
     told: Vec<PathState>,
@@ -21,7 +21,7 @@ struct Node {
 struct Link {
     now: Time,
     nodes: Vec<Node>,
-    /// Nothing arrives.
+    /// The link drops all packets.
     is_cut: bool,
 }
 
@@ -141,7 +141,7 @@ fn many_routers_need_one_session_and_only_the_master_sends_often() {
     link.run(SECOND * 10);
     assert!((78..=82).contains(&link.sent(0)) && link.sent(1) <= 2);
     link.wish(1, 300, to(1, 0));
-    assert_eq!(link.told(1), [watched()], "told at once");
+    assert_eq!(link.told(1), [watched()], "reported immediately");
     link.nodes[0].answers = false;
     link.run(Duration::from_millis(186));
     assert_eq!(link.told(1), [PathState::Lost]);
@@ -159,7 +159,7 @@ fn a_neighbour_without_bfd_is_hardly_disturbed() {
     let later = link.sent(1);
     assert!(later < 250, "{later} in a day");
     assert_eq!(link.told(1), [PathState::Unwatched]);
-    // It is replaced by one that knows it.
+    // The neighbour is replaced by one that supports BFD.
     link.nodes[0].answers = true;
     link.run(PAUSE_MOST + SECOND * 3);
     assert_eq!(link.told(1), [watched()]);
@@ -198,7 +198,7 @@ fn who_ends_a_session_is_not_lost() {
     link.deliver();
     assert_eq!(link.told(1), [PathState::Unwatched]);
     link.run(SECOND * 3);
-    assert_eq!(link.told(1), [watched()], "it asks again");
+    assert_eq!(link.told(1), [watched()], "it reconnects");
 }
 
 #[test]
@@ -211,8 +211,8 @@ fn nobody_misses_a_process_that_is_replaced() {
     master.watch.dismiss(&mut master.sessions, now);
     link.deliver();
     link.run(SECOND * 2);
-    assert_eq!(link.told(1), [PathState::Unwatched], "it may be gone at any moment");
-    // The process that takes its place knows of no session.
+    assert_eq!(link.told(1), [PathState::Unwatched], "the process may exit at any moment");
+    // The new process has no sessions.
     (link.nodes[0].watch, link.nodes[0].sessions) = (Watch::default(), Sessions::new(7));
     link.run(SECOND * 12);
     assert_eq!(link.told(1), [watched()]);
@@ -247,14 +247,14 @@ fn guests_are_counted_and_must_be_neighbours() {
     let (mut watch, mut sessions) = (Watch::default(), Sessions::new(1));
     let mut asks = Sessions::new(2);
     asks.add(key(&to(1, 0).unwrap(), Hops::Private), settings(true), link.now);
-    let Some(Output::Transmit(packet)) = asks.poll_output() else { panic!("it asks") };
+    let Some(Output::Transmit(packet)) = asks.poll_output() else { panic!("no packet") };
     for (ttl, shares_router, expected) in [(254, true, 0), (255, false, 0), (255, true, 1)] {
         let (from, to) = (packet.key.local, packet.key.remote);
         let (interface, payload) = (InterfaceId(0), &packet.payload[..]);
         let (hops, at) = (packet.key.hops, link.now);
         let arrival = Arrival { hops, interface, from, to, ttl, at, payload };
         sessions.handle(&arrival, link.now).unwrap();
-        let Some(Output::Stranger(stranger)) = sessions.poll_output() else { panic!("unknown") };
+        let Some(Output::Stranger(stranger)) = sessions.poll_output() else { panic!("no request") };
         watch.welcome(&stranger, shares_router, &mut sessions, link.now);
         assert_eq!(sessions.iter().count(), expected);
     }

@@ -16,8 +16,7 @@ use sys::channel::Incoming;
 
 use crate::{Ear, Node, WAIT_LIMIT, instance, ip, passed, wait};
 
-/// An owner's address is the interface's own, and so is the default route. Neither a link without
-/// carrier nor a crash nor the end takes them away.
+/// An owner's address and the default route belong to the machine. They survive a lost carrier, a crash and a stop.
 pub(crate) fn what_stood_before_is_there_after() {
     ip("route add default via 198.51.100.254 dev near");
     ip("address add 203.0.113.1/24 dev near");
@@ -115,8 +114,8 @@ pub(crate) fn ipv6_that_was_off_gets_its_address_back() {
     assert!(!node.was_removed("198.51.100.100"));
 }
 
-/// At first new interfaces have no IPv6 here. The device follows its parent's MTU down, and nobody but us takes
-/// it up again. Meanwhile the sync group has to leave: another node takes over all of it or nothing.
+/// New interfaces start without IPv6 here. The VMAC follows its parent's MTU down, but not up, so the role must restore
+/// it. Meanwhile the whole sync group has to move to another node.
 pub(crate) fn a_virtual_mac_keeps_ipv6() {
     let off = "net/ipv6/conf/default/disable_ipv6";
     sys::sysctl::swap(off, "1").unwrap();
@@ -128,7 +127,7 @@ pub(crate) fn a_virtual_mac_keeps_ipv6() {
     node.await_address("2001:db8::7", true);
     node.await_address("198.51.100.100", true);
     let arp_ignore = sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap();
-    assert_eq!(arp_ignore, "1", "it answers for the machine's IPv4 address");
+    assert_eq!(arp_ignore, "1", "the VMAC would reply for the machine's IPv4 address");
     // The parent too gets the default when its MTU is back.
     sys::sysctl::swap(off, "0").unwrap();
     ip("link set near mtu 1200");
@@ -138,7 +137,7 @@ pub(crate) fn a_virtual_mac_keeps_ipv6() {
     node.await_address("2001:db8::7", true);
 }
 
-/// As for a packet that is forwarded, the kernel has no source for its question but a link-local address.
+/// As for a forwarded packet, the kernel can only send the neighbour solicitation from a link-local address.
 pub(crate) fn a_virtual_mac_finds_its_neighbours() {
     ip("address add fe80::1/64 dev near nodad");
     ip("address add fe80::2/64 dev far nodad");
@@ -169,7 +168,7 @@ pub(crate) fn a_virtual_mac_needs_no_ipv6_below() {
     node.await_address("fe80::7", true);
 }
 
-/// The node stays MASTER all the time, so that no takeover tells the neighbours.
+/// The node stays MASTER throughout, so no takeover updates the neighbours.
 pub(crate) fn a_new_mac_is_announced() {
     let vips = "198.51.100.100/24\n }\n dont_track_primary\n garp_master_delay 0\n track_script {";
     ip("link set near address 02:00:00:00:00:01");
@@ -182,7 +181,7 @@ pub(crate) fn a_new_mac_is_announced() {
     await_announcement("198.51.100.100", "02:00:00:00:00:03");
 }
 
-/// Neighbours have learnt the former one from ARP requests.
+/// Neighbours have learnt the former MAC from ARP requests.
 pub(crate) fn a_new_mac_below_a_vmac_is_announced() {
     let vips = "198.51.100.100/24\n }\n use_vmac\n garp_master_delay 0\n track_script {";
     let _node = Node::start(&instance("A", 51, vips));
@@ -192,7 +191,7 @@ pub(crate) fn a_new_mac_below_a_vmac_is_announced() {
     await_announcement("198.51.100.100", "00:00:5e:00:01:33");
 }
 
-/// Waits until `far`, which never asks, knows an address with this MAC.
+/// Waits until `far`, which sends no requests, has learnt this MAC for an address.
 pub(crate) fn await_announcement(address: &str, mac: &str) {
     let deadline = Instant::now() + WAIT_LIMIT;
     let arguments = ["neighbour", "show", address, "dev", "far"];
@@ -203,7 +202,7 @@ pub(crate) fn await_announcement(address: &str, mac: &str) {
     }
 }
 
-/// A process has died before it could switch it on.
+/// A process crashed before it could set the VMAC up.
 pub(crate) fn a_half_made_vmac_is_made_anew() {
     ip("link add link near vrrp.51 address 00:00:5e:00:01:33 type macvlan mode private");
     let text = instance("A", 51, "198.51.100.100/24").replace("version 3", "version 3\n use_vmac");
@@ -211,7 +210,7 @@ pub(crate) fn a_half_made_vmac_is_made_anew() {
     assert_eq!(sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap(), "1");
 }
 
-/// Firewalls choose their rules by it.
+/// Firewalls select their rules by interface group.
 pub(crate) fn a_virtual_mac_is_in_the_group_below() {
     ip("link set near group 7");
     let mut node =
@@ -224,13 +223,13 @@ pub(crate) fn a_virtual_mac_is_in_the_group_below() {
 /// The kernel would answer the successor's gratuitous ARP from the virtual MAC, and switches would learn the old port.
 pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
     let is_deaf = || sys::sysctl::read("net/ipv4/conf/vrrp.51/drop_gratuitous_arp").unwrap() == "1";
-    // An owner begins at once, and waits an interval for a successor.
+    // An owner becomes MASTER at once, and waits an interval for a successor.
     let text = instance("A", 51, "198.51.100.100/24")
         .replace("priority 200\n advert_int 0.1", "priority 255\n advert_int 30\n use_vmac");
     let mut ear = Ear::new();
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
-    // It must hear that a gateway has moved.
+    // A MASTER must learn that a gateway has moved.
     assert!(!is_deaf());
     node.order(&ToRole::Stop, &[]);
     let deadline = Instant::now() + WAIT_LIMIT;
@@ -245,10 +244,10 @@ pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
     node.await_that(|_| !is_deaf());
 }
 
-/// The node would go on speaking from a virtual MAC that no advert comes from, and switches would learn the old port. Or it
-/// would answer the successor's duplicate address detection.
+/// Otherwise the node would keep sending from a virtual MAC that sends no adverts, and switches would learn the old
+/// port. Or it would reply to the successor's duplicate address detection.
 pub(crate) fn exclusive_addresses_go_at_once() {
-    // An owner begins at once, and waits an interval for a successor.
+    // An owner becomes MASTER at once, and waits an interval for a successor.
     let owner = |name, vrid, vips| {
         instance(name, vrid, vips)
             .replace("priority 200\n advert_int 0.1", "priority 255\n advert_int 40")
@@ -280,7 +279,7 @@ pub(crate) fn virtual_macs_are_silent_at_a_stop() {
     });
 }
 
-/// With `-V` it outlives the sockets that have joined a group on it, and the kernel reports twice that they have left.
+/// With `-V` the VMAC outlives the sockets that joined a group on it, and the kernel reports twice that they left.
 pub(crate) fn a_virtual_mac_that_stays_is_silent() {
     let text = instance("A", 51, "198.51.100.100/24")
         .replace("priority 200\n advert_int 0.1", "priority 200\n advert_int 30\n use_vmac");
@@ -326,7 +325,7 @@ fn virtual_macs_are_silent(remove: fn(&mut Node)) {
     });
     let mut node = Node::start(&text.collect::<String>());
     (51..55).for_each(|vrid| node.await_address(&format!("fe80::{vrid}"), true));
-    // The answer comes in a later turn than the announcements.
+    // The response is sent in a later turn than the announcements.
     node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
     node.await_word(&FromRole::RefusalNoted);
     let all = SockProtocol::EthAll;
@@ -338,7 +337,7 @@ fn virtual_macs_are_silent(remove: fn(&mut Node)) {
     }
 }
 
-/// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
+/// In a container /proc/sys is read-only. Without `arp_ignore` a BACKUP's VMAC replies for the machine's own address.
 pub(crate) fn settings_are_made_in_a_container() {
     let of = |name: &str, keys: &[&str]| -> String {
         let read = |key| sys::sysctl::read(&format!("net/ipv4/conf/{name}/{key}")).unwrap();
@@ -365,7 +364,7 @@ pub(crate) fn settings_are_made_in_a_container() {
     std::thread::spawn(container).join().unwrap();
 }
 
-/// Somebody has taken the VMAC's name, and a killed process has left one in its place.
+/// Another interface has the VMAC's name, and a killed process has left a VMAC behind.
 pub(crate) fn a_vip_is_on_no_foreign_interface() {
     let place = |node: &mut Node| {
         let vip = "198.51.100.100".parse::<std::net::IpAddr>().unwrap();
@@ -382,7 +381,7 @@ pub(crate) fn a_vip_is_on_no_foreign_interface() {
     node.await_that(|node| place(node).as_deref() == Some("vrrp1.51"));
 }
 
-/// The kernel drops an interface's routes with its last address, and says nothing.
+/// The kernel silently drops an interface's routes with its last address.
 pub(crate) fn routes_return_with_the_only_address() {
     ip("link add side type veth peer name other");
     ip("link set other up");
@@ -403,7 +402,7 @@ pub(crate) fn routes_return_with_the_only_address() {
 
 pub(crate) fn a_flushed_packet_filter_is_put_back() {
     let nft = |arguments: &[&str]| {
-        let output = Command::new("nft").args(arguments).output().expect("nftables is there");
+        let output = Command::new("nft").args(arguments).output().expect("nft is installed");
         String::from_utf8(output.stdout).unwrap()
     };
     let mut watch = Watch::open().unwrap();
@@ -421,7 +420,7 @@ pub(crate) fn a_flushed_packet_filter_is_put_back() {
         nft(&["flush", "ruleset"]);
         await_rules();
     }
-    // Another daemon with a table of this name answers each repair at once: they must become fewer.
+    // Another daemon with the same table would undo each repair at once, so repairs must slow down.
     let is_slow = |_| {
         let flushed = Instant::now();
         nft(&["flush", "ruleset"]);
@@ -437,7 +436,7 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
     ip("link add side type veth peer name other");
     ip("link set side up");
     let socket = std::net::UdpSocket::bind("198.51.100.100:0").unwrap();
-    // The packet filter on output refuses what comes from a closed address.
+    // The output chain rejects packets from a blocked address.
     let is_open = || socket.send_to(b"", "127.0.0.1:9").is_ok();
     let text = instance("A", 51, "198.51.100.100/24\n }\n no_accept\n track_interface {\n side");
     let mut watch = Watch::open().unwrap();
@@ -486,7 +485,7 @@ pub(crate) fn notify_master_waits_for_no_script() {
 
 /// The kernel removes them with the address, which is put back without a transition.
 pub(crate) fn routes_of_scripts_come_back() {
-    // The address tells the test that the route is there.
+    // The script adds an address to signal that the route exists.
     let script = |n: u8| {
         format!(
             " notify_master \"/bin/sh -c 'ip route add 203.0.113.{n} dev near src 198.51.100.100 \
@@ -508,9 +507,9 @@ pub(crate) fn routes_of_scripts_come_back() {
     assert!(!node.was_removed("198.51.100.101"));
 }
 
-/// They take several batches, and `notify_master` may start a service on the last one.
+/// The addresses take several batches, and `notify_master` may start a service on the last one.
 pub(crate) fn scripts_find_all_addresses() {
-    /// The script adds it in the end.
+    /// The script adds this address when it is done.
     const DONE: &str = "203.0.113.9";
     let directory = tempfile::tempdir().unwrap();
     let told = directory.path().join("told");
@@ -548,7 +547,7 @@ pub(crate) fn a_dead_session_counts_once_tracked() {
     node.await_address("198.51.100.100", false);
 }
 
-/// Below an MTU of 1280 the kernel drops the IPv6 groups of an interface. Who hears nobody becomes a second MASTER.
+/// Below an MTU of 1280 the kernel drops an interface's IPv6 groups. A node without them becomes a second MASTER.
 pub(crate) fn adverts_are_heard_after_a_small_mtu() {
     let is_member = || {
         let groups = std::fs::read_to_string("/proc/thread-self/net/igmp6").unwrap();
@@ -560,12 +559,12 @@ pub(crate) fn adverts_are_heard_after_a_small_mtu() {
     ip("link set near mtu 1200");
     assert!(!is_member());
     ip("link set near mtu 1500");
-    // The link-local address is confirmed a second later: that is an event.
+    // The link-local address is confirmed a second later, which causes an event.
     node.await_that(|_| is_member());
 }
 
-/// The role dies before the supervisor hears that it has applied a reload. The next one starts with the configuration
-/// before, and is no MASTER when it gets the new one.
+/// The role crashes before it has confirmed a reload. The next process starts with the previous configuration, and is
+/// not MASTER when it gets the new one.
 pub(crate) fn a_half_applied_reload_leaves_nothing() {
     let vips = "198.51.100.100/24\n }\n track_interface {\n far";
     let more = "\n }\n virtual_ipaddress_excluded {\n 198.51.100.101/24\n }\n virtual_routes {\n 203.0.113.0/24 dev near";
@@ -581,7 +580,7 @@ pub(crate) fn a_half_applied_reload_leaves_nothing() {
     assert!(!node.has("198.51.100.101") && !node.has_route("203.0.113.0/24"));
 }
 
-/// A routing daemon does not wake a role that has no routes. With the first one that a reload brings, it looks after them.
+/// A routing daemon does not wake a role that has no routes. Monitoring starts when a reload adds the first one.
 pub(crate) fn routes_are_watched_once_there_is_one() {
     let watchers = || {
         let sockets = std::fs::read_to_string("/proc/thread-self/net/netlink").unwrap();
@@ -610,7 +609,7 @@ pub(crate) fn routes_are_watched_once_there_is_one() {
     reload(&mut node, 3);
 }
 
-/// A MASTER that went on without its trackers would notice no failure.
+/// A MASTER that continued without its trackers would notice no failure.
 pub(crate) fn without_threads() {
     let text = instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
@@ -619,6 +618,6 @@ pub(crate) fn without_threads() {
     node.crash(&text);
     let channel = node.channel.take().unwrap();
     wait(channel.as_fd(), Instant::now() + WAIT_LIMIT);
-    assert!(matches!(channel.receive().unwrap(), Incoming::Closed), "it goes on");
+    assert!(matches!(channel.receive().unwrap(), Incoming::Closed), "the role is still running");
     assert!(!node.role.wait().unwrap().success());
 }

@@ -6,7 +6,7 @@ use control::supervisor::{FromRole, ToRole};
 
 use crate::{Node, instance, passed};
 
-/// A mail server that takes everything; gives back each message that it was sent.
+/// Starts a mail server that accepts everything. Returns its port and the received messages.
 fn mail_server() -> (u16, std::sync::mpsc::Receiver<String>) {
     use std::io::{BufRead, BufReader, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -43,7 +43,7 @@ fn mail_server() -> (u16, std::sync::mpsc::Receiver<String>) {
     (port, messages)
 }
 
-/// What a message tells: its subject, or a line of its list.
+/// The alerts in a message: its subject, or the lines of its list.
 fn alerts(message: &str) -> Vec<String> {
     let marked = |mark: &str| {
         let told = message.lines().filter_map(|line| line.split_once(mark));
@@ -74,7 +74,7 @@ pub(crate) fn alerts_are_mailed_to_the_last() {
     let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
     node.await_word(&FromRole::Reloaded { generation: 2 });
-    // After this answer an upgrade would kill the process.
+    // After this response an upgrade would kill the process.
     node.order(&ToRole::EndChecks, &[]);
     node.await_word(&FromRole::ChecksEnded);
     let mut told: Vec<String> = messages.try_iter().flat_map(|message| alerts(&message)).collect();

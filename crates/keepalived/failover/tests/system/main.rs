@@ -1,5 +1,5 @@
-//! The whole role on real sockets and addresses, in a network namespace for each test. The role is
-//! a process of its own (this program once more), so that it can be killed.
+//! Tests the whole role on real sockets and addresses, each test in its own network namespace. The role runs in a child
+//! process of this binary, so that it can be killed.
 
 mod kernel;
 mod mail;
@@ -114,7 +114,7 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// The other face of this program. The channel is its standard input.
+/// Runs the role in the child process. The channel is its standard input.
 fn be_the_role(directory: &Path) -> ExitCode {
     let launch: Launch =
         serde_json::from_reader(File::open(directory.join("launch")).unwrap()).unwrap();
@@ -126,17 +126,17 @@ fn be_the_role(directory: &Path) -> ExitCode {
         // The kernel gives no thread to a process whose children are in another namespace.
         unshare(CloneFlags::CLONE_NEWPID).unwrap();
     }
-    // SIGKILL of the tests' process must not leave roles behind: the channel's end tells them.
+    // If the test process is killed, the role exits because its channel closes.
     Role::new(Inherited { launch, configuration, channel, store }).unwrap().run().unwrap();
     ExitCode::SUCCESS
 }
 
 fn ip(arguments: &str) {
-    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is there");
+    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
     assert!(status.success(), "ip {arguments}");
 }
 
-/// `near` is the role's interface, `far` hears what it sends.
+/// Creates a veth pair: `near` is the role's interface, and `far` receives what it sends.
 fn cable() {
     ip("link set lo up");
     ip("link add near type veth peer name far");
@@ -147,7 +147,7 @@ fn cable() {
         ip(&format!("link set {end} up"));
     }
     sys::sysctl::swap("net/ipv4/conf/all/rp_filter", "0").unwrap();
-    // The kernel tells of the carrier a little later; until then the role would be in FAULT.
+    // The kernel reports the carrier a little later; until then the role would be in FAULT.
     let deadline = Instant::now() + WAIT_LIMIT;
     let up = || Command::new("ip").args(["link", "show", "near", "up"]).output().unwrap().stdout;
     while !String::from_utf8_lossy(&up()).contains("state UP") {
@@ -236,7 +236,7 @@ impl Node {
         self.await_that(|node| node.has(address) == there);
     }
 
-    /// Waits until the kernel is so.
+    /// Waits until the condition holds, and checks it after each netlink event.
     fn await_that(&mut self, mut so: impl FnMut(&mut Self) -> bool) {
         let deadline = Instant::now() + WAIT_LIMIT;
         while !so(self) {
@@ -250,7 +250,7 @@ impl Node {
         all.iter().any(|route| route.destination.to_string() == destination)
     }
 
-    /// Takes in what the kernel told.
+    /// Reads the pending netlink events.
     fn hear(&mut self) {
         for event in self.news.by_ref() {
             if let MonitorEvent::AddressRemoved(address) = event {
@@ -265,7 +265,7 @@ impl Node {
     }
 
     fn await_end(&mut self) {
-        // The channel's end is the role's.
+        // The channel closes when the role exits.
         let channel = self.channel.take().unwrap();
         let deadline = Instant::now() + WAIT_LIMIT;
         while !matches!(channel.receive().unwrap(), Incoming::Closed) {
@@ -307,16 +307,16 @@ fn launch_as(directory: &Path, text: &str, how: Launch) -> (Child, Channel) {
 /// Waits until there is something to read.
 fn wait(fd: BorrowedFd<'_>, deadline: Instant) {
     let left = deadline.saturating_duration_since(Instant::now());
-    assert!(!left.is_zero(), "it takes too long");
+    assert!(!left.is_zero(), "timed out");
     let timeout = PollTimeout::try_from(left).unwrap();
     poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], timeout).unwrap();
 }
 
-/// Hears the adverts at the far end.
+/// Receives the adverts at the far end.
 struct Ear {
     receiver: Receiver,
     batch: RecvBatch,
-    /// Number and priority of each advert.
+    /// VRID and priority of each advert.
     heard: Vec<(u8, u8)>,
 }
 
@@ -337,7 +337,7 @@ impl Ear {
     fn hear(&mut self) {
         while self.receiver.receive(&mut self.batch).unwrap() > 0 {
             for packet in self.batch.iter() {
-                // Behind the IPv4 header: version and type, number, priority.
+                // After the IPv4 header: version and type, VRID, priority.
                 self.heard.push((packet.bytes[21], packet.bytes[22]));
             }
         }
@@ -383,7 +383,7 @@ fn a_killed_role_goes_on_as_master() {
         node.crash(&text);
         let heard = ear.heard.len();
         node.await_word(&FromRole::Ready);
-        // At once, not after a master-down time: it must be there by the time that it is ready.
+        // The advert must be sent before the role is ready, not after a master-down time.
         ear.hear();
         assert!(ear.heard.len() > heard);
         ear.await_advert(heard + 3);
@@ -393,13 +393,13 @@ fn a_killed_role_goes_on_as_master() {
     assert_eq!(ear.resignations(), 0);
 }
 
-/// As Keepalived 2.2.7 tells a process that does not run and a file that says so.
+/// As in Keepalived 2.2.7, a missing process or a failing file is notified only as FAULT.
 fn fault_alone() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("file"), "5\n").unwrap();
     nix::unistd::mkfifo(path("fifo").as_str(), nix::sys::stat::Mode::S_IRWXU).unwrap();
-    // For writing too: then there is no end before the role has opened it.
+    // Open it for writing too, so that there is no EOF before the role opens it.
     let fifo = OpenOptions::new().read(true).write(true).open(path("fifo")).unwrap();
     let tracking = |what: &str, vrid| {
         let list = format!("{{\n track_{what} {{\n it weight 0\n }}\n");
@@ -432,8 +432,7 @@ fn fault_alone() {
     assert_eq!(told, expected.map(|(name, state)| format!("INSTANCE \"{name}\" {state} 200")));
 }
 
-/// A check that is awaited until its first result, and a file that an operator has written: neither
-/// begins anew with the next life.
+/// Neither a script with `init_fail` nor a file that an operator has written is reset by a restart.
 fn what_trackers_had_said_survives() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -457,7 +456,7 @@ fn what_trackers_had_said_survives() {
     node.crash(&text);
     let before = ran();
     node.await_word(&FromRole::Ready);
-    // By its first run the next life has seen to everything that is tracked.
+    // By the script's first run, the new process has set up all trackers.
     while ran() == before {
         let heard = ear.heard.len();
         ear.await_advert(heard + 1);
@@ -493,7 +492,7 @@ fn a_late_unicast_source() {
     goes_on(&text, &mut node);
 }
 
-/// Network managers take addresses away and set them again.
+/// Network managers remove addresses and add them again.
 fn a_source_that_is_set_again() {
     let text = unicast(1)
         .replacen("{\n", "{\n unicast_src_ip 198.51.100.1\n", 1)
@@ -502,11 +501,11 @@ fn a_source_that_is_set_again() {
     node.await_address("203.0.113.101", true);
     ip("address delete 198.51.100.1/24 dev near");
     ip("address add 198.51.100.1/24 dev near");
-    // When this one is back, the role has heard of the other.
+    // When this address is restored, the role has also seen the events of the source.
     ip("address delete 203.0.113.101/24 dev near");
     node.await_address("203.0.113.101", true);
     assert!(!node.was_removed("203.0.113.100"));
-    // It does not hear its peers without the source: if that stays away, another one has to be MASTER.
+    // Without the source the node receives no adverts, so after a grace period it must leave MASTER.
     ip("address delete 198.51.100.1/24 dev near");
     node.await_address("203.0.113.100", false);
 }
@@ -540,7 +539,7 @@ fn a_reload_touches_what_changed_only() {
     assert!(!node.was_removed("198.51.100.200"));
 }
 
-/// Scripts hear nothing of it: `notify_backup` might start a service on a node that is in FAULT.
+/// No script may run: `notify_backup` might start a service on a node that is in FAULT.
 fn what_is_renamed_keeps_its_state() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -655,7 +654,7 @@ fn released_things_are_gone() {
     assert!(rules.iter().all(|rule| rule.priority != Some(500)));
 }
 
-/// An address that the role itself has set is as good as any other.
+/// An address that the role itself has added can be the source of adverts.
 fn a_static_address_is_a_source() {
     ip("address flush dev near");
     let text = "static_ipaddress {\n 203.0.113.1/24 dev near\n}\n".to_owned()
@@ -667,7 +666,7 @@ fn a_static_address_is_a_source() {
     let file = sys::memfd::sealed("next", &passed(&text.replace("113.1/", "113.2/"))).unwrap();
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
     node.await_word(&FromRole::Reloaded { generation: 2 });
-    assert!(!node.was_removed("203.0.113.2"), "it went with the first of its subnet");
+    assert!(!node.was_removed("203.0.113.2"), "it was removed with the primary address");
     node.await_that(|node| {
         let ours = node.kernel.addresses().unwrap().into_iter().filter(netlink::Address::is_ours);
         ours.map(|it| it.ip.to_string()).eq(["203.0.113.2", "203.0.113.100"])

@@ -1,4 +1,4 @@
-//! What lost netlink events hide, and what a lack of descriptors prevents.
+//! Recovery from lost netlink events and from a lack of descriptors.
 
 use std::net::IpAddr;
 use std::process::Command;
@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use crate::{Node, WAIT_LIMIT, instance, ip};
 
-/// An interface comes back with its index, but without its groups. Who hears nobody becomes a second MASTER.
+/// An interface returns with its index, but without its groups. A node without them becomes a second MASTER.
 pub(crate) fn no_deaf_socket() {
     let groups = ["224.0.0.18", "ff02::12"].map(|it| (50, it.parse::<IpAddr>().unwrap()));
     let await_groups = || {

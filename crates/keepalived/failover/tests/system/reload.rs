@@ -13,7 +13,7 @@ use super::{Node, WAIT_LIMIT, instance, ip, passed, wait};
 
 pub(crate) struct Fifo {
     file: File,
-    /// The block that names it.
+    /// The `global_defs` block that configures it.
     pub(crate) setting: String,
     _directory: tempfile::TempDir,
 }
@@ -30,7 +30,7 @@ impl Fifo {
         Self { file, setting, _directory: directory }
     }
 
-    /// What comes until all these words have.
+    /// Reads until all these words have arrived.
     pub(crate) fn told_until(&self, words: &[&str]) -> String {
         let deadline = Instant::now() + WAIT_LIMIT;
         let mut told = String::new();
@@ -49,7 +49,7 @@ pub(crate) fn reload(node: &Node, text: &str) {
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
 }
 
-/// It was down when a reload gave it `checker`.
+/// The session is down when a reload marks it as `checker`.
 pub(crate) fn a_session_for_checkers_is_no_fault() {
     let fifo = Fifo::new();
     let router = instance("A", 51, "198.51.100.100/24\n }\n track_bfd {\n path");
@@ -63,7 +63,7 @@ pub(crate) fn a_session_for_checkers_is_no_fault() {
     fifo.told_until(&["\"A\" MASTER"]);
 }
 
-/// That a command has not ended in a short time says nothing of a check that gives it longer.
+/// A command's short timeout does not predict the result of a check with a longer one.
 pub(crate) fn a_new_script_is_not_taken_for_another() {
     let fifo = Fifo::new();
     let script = |name, timeout| {
@@ -82,7 +82,7 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     reload(&node, &format!("{first}{second}"));
     let told = fifo.told_until(&["\"last\" MASTER"]);
     assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
-    // Nor when it gets another name while the quick one goes.
+    // The same holds when it is renamed while the quick script is removed.
     let end = instance("end", 54, "198.51.100.103/24");
     reload(&node, &format!("{}{}{end}", fifo.setting, second.replace("slow", "patient")));
     let told = fifo.told_until(&["\"end\" MASTER"]);
@@ -108,7 +108,7 @@ pub(crate) fn a_script_follows_its_predecessor() {
     };
     let node = Node::start(&text([("a", "timeout 1"), ("", ""), ("c", "timeout 1\n weight -20")]));
     fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER ", "\"C\" MASTER ", "180"]);
-    // A's goes, B gets its first one, and C's gets a new name and more time.
+    // A loses its script, B gets its first one, and C's gets a new name and a longer timeout.
     let next = text([("", ""), ("b", "timeout 50"), ("d", "timeout 50\n weight -20")]);
     reload(&node, &(next + &instance("last", 54, "198.51.100.54/24")));
     let told = fifo.told_until(&["\"last\" MASTER"]);
@@ -116,7 +116,7 @@ pub(crate) fn a_script_follows_its_predecessor() {
     assert!(!told.lines().any(|line| line.contains("\"C\"") && line.ends_with("200")), "{told}");
 }
 
-/// Its weight counts on until it has a result of its own.
+/// Its weight applies until it has a result of its own.
 pub(crate) fn a_renamed_script_may_get_more_time() {
     let fifo = Fifo::new();
     let text = |name, interval| {
@@ -133,7 +133,7 @@ pub(crate) fn a_renamed_script_may_get_more_time() {
     assert!(!told.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")), "{told}");
 }
 
-/// What the old definitions have found would be a FAULT by the new rules.
+/// The results of the old definitions would cause a FAULT under the new ones.
 pub(crate) fn a_redefined_tracker_is_no_fault() {
     let fifo = Fifo::new();
     let directory = tempfile::tempdir().unwrap();
@@ -179,7 +179,7 @@ pub(crate) fn an_address_that_is_set_anew_is_told() {
     assert_eq!(fifo.told_until(&["MASTER"]), "INSTANCE \"A\" MASTER 200\n");
 }
 
-/// The reload finds no VMAC on `near`, and nothing happens to the VMAC afterwards.
+/// The reload finds no VMAC on `near`, and the VMAC gets no event afterwards.
 pub(crate) fn a_vmac_is_back_with_the_name_below() {
     let fifo = Fifo::new();
     let vips = "198.51.100.100/24\n }\n use_vmac\n track_script {";

@@ -37,7 +37,7 @@ fn disable_ipv6(name: &str, value: &str) {
     sys::sysctl::write(&format!("net/ipv6/conf/{name}/disable_ipv6"), value).unwrap();
 }
 
-/// `sysctl -p` writes `all/disable_ipv6` again. A BACKUP would be deaf, and a MASTER without its addresses.
+/// `sysctl -p` writes `all/disable_ipv6` again. A BACKUP would miss adverts, and a MASTER lose its addresses.
 fn vmac_gets_ipv6_back() {
     let switch_off = || {
         disable_ipv6("all", "1");
@@ -61,7 +61,7 @@ fn vmac_gets_ipv6_back() {
     master.await_address("fe80::7", true);
 }
 
-/// The machine's routes have gone too. A MASTER would keep its addresses, and answer nobody beyond their subnet.
+/// The machine's routes are gone too. A MASTER would keep its addresses, but reach no client outside their subnet.
 fn ipv6_lost_below_is_a_fault() {
     let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
         + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
@@ -74,18 +74,18 @@ fn ipv6_lost_below_is_a_fault() {
     node.crash(&text);
     node.await_word(&FromRole::Ready);
     let setting = sys::sysctl::read("net/ipv6/conf/vrrp.51/disable_ipv6").unwrap();
-    assert_eq!(setting, "1", "a crash is no cure");
+    assert_eq!(setting, "1", "a restart must not enable IPv6");
     disable_ipv6("near", "0");
     ip("address add fe80::1/64 dev near nodad");
     node.await_address("fe80::7", true);
 }
 
-/// What counts is whether the interface below loses routes now, not how it was at the start.
+/// What matters is whether the parent loses routes now, not its state at the start.
 fn ipv6_below_is_followed() {
     let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
         + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
         + &instance("B", 52, "198.51.100.100/24\n }\n use_vmac\n track_script {");
-    // The role looks at IPv6 right after `rp_filter`: the second time shows that the first look has ended.
+    // The role checks IPv6 right after `rp_filter`, so the second reset shows that the first check has ended.
     let await_look = |node: &mut Node| {
         let filter = "net/ipv4/conf/all/rp_filter";
         for _ in 0..2 {
@@ -106,7 +106,7 @@ fn ipv6_below_is_followed() {
     node.await_address("198.51.100.100", false);
 }
 
-/// In a container IPv6 cannot be switched on. The sync group has to leave, or its address of IPv6 is on no node.
+/// In a container IPv6 cannot be enabled. The sync group has to move, or no node has its IPv6 address.
 fn refused_ipv6_is_a_fault() {
     // The mounts are those of this thread, and end with it.
     let container = || {
@@ -131,7 +131,7 @@ fn refused_ipv6_is_a_fault() {
     std::thread::spawn(container).join().unwrap();
 }
 
-/// The VMAC sends nothing, while adverts go on by the interface below.
+/// The VMAC sends nothing, while adverts continue through its parent.
 fn protodown_is_a_fault() {
     let vips = "198.51.100.100/24\n }\n use_vmac\n vmac_xmit_base\n track_script {";
     let mut node = Node::start(&instance("A", 51, vips));
@@ -154,18 +154,18 @@ fn who_cannot_listen_does_not_take_over() {
     let text = text + &instance("last", 52, "198.51.100.101/24");
     reload(&node, &text);
     let told = fifo.told_until(&["\"last\" FAULT"]);
-    assert!(!told.contains("\"A\""), "a reload is no cure: {told}");
+    assert!(!told.contains("\"A\""), "a reload must not end the fault: {told}");
     node.await_word(&FromRole::Reloaded { generation: 2 });
     node.crash(&text);
     node.await_word(&FromRole::Ready);
     reload(&node, &(text + &instance("later", 53, "198.51.100.102/24")));
     let told = fifo.told_until(&["\"later\" FAULT"]);
-    assert!(!told.contains("\"A\""), "nor is a crash: {told}");
+    assert!(!told.contains("\"A\""), "a restart must not end the fault: {told}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
 }
 
-/// The interface comes, but its socket fails: the router stays in FAULT, without an event at which it would be saved.
+/// The interface appears, but its socket fails: the router stays in FAULT, without an event that would save it.
 fn a_changed_fault_outlasts_a_crash() {
     let fifo = Fifo::new();
     let text = fifo.setting.clone()
@@ -188,12 +188,12 @@ fn a_changed_fault_outlasts_a_crash() {
     assert!(!told.contains("\"A\""), "{told}");
 }
 
-/// As after a downgrade.
+/// A downgrade finds causes that it does not know.
 fn unknown_cause_costs_no_address() {
     let text = instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
-    // It has saved its state when it answers.
+    // The role saves its state before it responds.
     reload(&node, &text);
     node.await_word(&FromRole::Reloaded { generation: 2 });
     node.role.kill().unwrap();
@@ -212,7 +212,7 @@ fn unknown_cause_costs_no_address() {
     assert!(!node.was_removed("198.51.100.100"));
 }
 
-/// A strict filter that came back with a stop would drop what comes by asymmetric routes.
+/// Restoring a strict filter at a stop would drop asymmetrically routed packets.
 fn a_loosened_filter_outlasts_a_stop() {
     let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
     let level = |name: &str| sys::sysctl::read(&key(name)).unwrap();
@@ -231,7 +231,7 @@ fn a_loosened_filter_outlasts_a_stop() {
     }
 }
 
-/// The loose filter that the other interfaces have from us would count for more than the strict one of `all`.
+/// The loose filter that we copied to the other interfaces would override the strict one of `all`.
 fn a_tightened_filter_outlasts_a_stop() {
     let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
     let level = |name: &str| sys::sysctl::read(&key(name)).unwrap();
@@ -241,7 +241,7 @@ fn a_tightened_filter_outlasts_a_stop() {
     let (mut node, _) = backup_with_vmac();
     sys::sysctl::write(&key("all"), "1").unwrap();
     node.await_that(|_| level("all") == "0");
-    // It has saved its state when it answers.
+    // The role saves its state before it responds.
     node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
     node.await_word(&FromRole::RefusalNoted);
     let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
@@ -267,7 +267,7 @@ fn others_keep_their_rp_filter() {
     sys::sysctl::swap(&key("all"), "1").unwrap();
     node.await_that(|_| levels(["all", "default", "near", "far"]) == ["0", "1", "1", "2"]);
     assert_eq!(sys::sysctl::read(&key("vrrp.51")).unwrap(), "0");
-    // As `sysctl --system` does, if a later file takes back what the distribution's says.
+    // As `sysctl --system` does, if a later file overrides the distribution's.
     sys::sysctl::swap(&key("near"), "0").unwrap();
     let began = Instant::now();
     sys::sysctl::swap(&key("all"), "1").unwrap();
@@ -282,19 +282,19 @@ fn others_keep_their_rp_filter() {
     assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
 }
 
-/// A BACKUP with a VMAC, and what tells the `rp_filter` of that.
+/// A BACKUP with a VMAC, and a function that reads the VMAC's `rp_filter`.
 fn backup_with_vmac() -> (Node, impl Fn() -> Option<String>) {
     let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
     let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
     let of_vmac = |key: &str| sys::sysctl::read(&format!("net/ipv4/conf/vrrp.51/{key}")).ok();
-    // The answer comes in a later turn than the settings.
+    // The response is sent in a later turn than the settings are written.
     node.await_that(|_| of_vmac("arp_ignore").is_some_and(|it| it == "1"));
     node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
     node.await_word(&FromRole::RefusalNoted);
     (node, move || of_vmac("rp_filter"))
 }
 
-/// The kernel copies `default` to interfaces that never had an address, and tells nobody. The BACKUP would be deaf.
+/// The kernel silently copies `default` to interfaces that never had an address. The BACKUP would miss adverts.
 fn backup_takes_no_default() {
     sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "0").unwrap();
     let (_node, level) = backup_with_vmac();
@@ -316,7 +316,7 @@ fn backup_keeps_no_loose_filter() {
     assert_eq!(sys::sysctl::read("net/ipv4/conf/near/rp_filter").unwrap(), "2");
 }
 
-/// Switches the filters on while the role stands still, and awaits their end after `then`.
+/// Enables the filters while the role is stopped, and waits until they are reset after `then`.
 fn filters_are_lifted(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) {
     let (mut node, _) = backup_with_vmac();
     let keys = ["vrrp.51", "all"].map(|name| format!("net/ipv4/conf/{name}/rp_filter"));
@@ -346,7 +346,7 @@ fn lost_events_leave_no_filter() {
     filters_are_lifted(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
 }
 
-/// Without them the interface below would answer for the addresses on that daemon's VMAC. Other macvlans need none.
+/// Without them the parent would reply for the addresses on that daemon's VMAC. Other macvlans do not need them.
 fn another_daemon_keeps_its_arp_settings() {
     let keys = ["arp_ignore", "arp_filter"].map(|key| format!("net/ipv4/conf/near/{key}"));
     ip("link add link near name other type macvlan");

@@ -20,7 +20,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("files_count_together", files),
 ];
 
-/// The role finds all that `change` does when it goes on.
+/// Stops the role during `change`, so that it sees all changes in one turn.
 fn at_once(node: &Node, change: impl FnOnce()) {
     let role = Pid::from_raw(node.role.id().try_into().unwrap());
     kill(role, Signal::SIGSTOP).unwrap();

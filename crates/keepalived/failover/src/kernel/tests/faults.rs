@@ -10,7 +10,7 @@ fn no_room() -> KernelError {
     KernelError::Refused { errno: Errno::ENOBUFS, message: None }
 }
 
-/// Somebody else's address.
+/// An address of another program.
 fn foreign(ifindex: u32, ip: [u8; 4]) -> Address {
     Address { proto: 0, ..Address::new(ifindex, ip.into(), 24) }
 }
@@ -94,7 +94,7 @@ fn an_event_shortens_the_pause() {
     bench.state.define(A, holding(" virtual_ipaddress_excluded {\n 2001:db8::7/64\n }"));
     bench.state.hold(A);
     bench.settle(at(1));
-    // Until the pauses are long.
+    // Let the backoff grow.
     let mut now = at(1);
     for _ in 0..9 {
         now = bench.state.poll_timeout().unwrap();
@@ -197,8 +197,7 @@ fn what_stood_before_stays() {
     }
 }
 
-/// Keepalived was killed, or an administrator has helped out: a BACKUP must not answer for the MASTER. An
-/// owner's addresses are the machine's.
+/// Keepalived was killed, or an administrator added the address: a BACKUP must not reply for the MASTER.
 #[test]
 fn a_virtual_address_of_somebody_else_goes_with_the_state() {
     for kernel in [FakeKernel::with_links(1), FakeKernel::with_links(1).without_marks()] {
@@ -229,7 +228,7 @@ fn a_virtual_address_of_somebody_else_goes_with_the_state() {
     }
 }
 
-/// The state store has gone with a daemon that was killed.
+/// The state store was lost with a killed daemon.
 #[test]
 fn a_leftover_route_or_rule_is_known_by_a_private_protocol() {
     for (protocol, left) in [(77, 0), (4, 1)] {
@@ -270,8 +269,7 @@ fn a_router_that_is_the_owner_no_more_gives_its_address_up() {
     assert_eq!(bench.addresses().len(), 1);
 }
 
-/// IPv6 is switched off and on, or somebody is careless: the machine's own address comes back as
-/// the machine's own.
+/// IPv6 was switched off and on, or the address was removed by mistake: it is restored as the machine's own.
 #[test]
 fn what_stood_before_and_was_lost_is_put_back_to_stay() {
     for (priority, left) in [(255, 1), (100, 0)] {
@@ -292,7 +290,7 @@ fn what_stood_before_and_was_lost_is_put_back_to_stay() {
     }
 }
 
-/// `ifdown` removes the address, and then switches the link off. `ifup` gives up if it finds the address.
+/// `ifdown` removes the address, and then sets the link down. `ifup` fails if it finds the address.
 #[test]
 fn an_owner_lets_ifdown_remove_the_machines_address() {
     let mut bench = Bench::new();
@@ -309,7 +307,7 @@ fn an_owner_lets_ifdown_remove_the_machines_address() {
     bench.other_hand(add(own));
 }
 
-/// Without `promote_secondaries` it would go with the virtual one.
+/// Without `promote_secondaries` it would be removed with the virtual one.
 #[test]
 fn an_owners_own_address_that_is_back_behind_a_virtual_one_is_noted() {
     let mut bench = Bench::new();
@@ -326,7 +324,7 @@ fn an_owners_own_address_that_is_back_behind_a_virtual_one_is_noted() {
     assert_eq!(bench.state.overtaken(), [1].into());
 }
 
-/// The same where `static_ipaddress` repeats the machine's address, which is held whatever the state is.
+/// Here `static_ipaddress` repeats the machine's address, so it is held in every state.
 #[test]
 fn a_static_address_of_the_machine_is_not_put_back_while_its_link_is_off() {
     let mut bench = Bench::new();
@@ -350,7 +348,7 @@ fn a_static_address_of_the_machine_is_not_put_back_while_its_link_is_off() {
     assert_eq!(bench.addresses(), set(&["198.51.100.1/24@1"]));
 }
 
-/// `ip address flush` removes what it finds until it finds nothing, and fails after ten rounds.
+/// `ip address flush` loops until no address is left, and fails after ten rounds.
 #[test]
 fn a_flush_comes_to_its_end() {
     // The netlink ports of two removals, the time between them, and when the address is back.
@@ -374,7 +372,7 @@ fn a_flush_comes_to_its_end() {
     }
 }
 
-/// The kernel does not tell who removes these.
+/// The kernel does not report who removed an IPv6 address.
 #[test]
 fn a_flush_of_ipv6_comes_to_its_end() {
     for (apart, back) in [(5, 205), (100, 100)] {
@@ -399,7 +397,7 @@ fn the_machine_takes_its_own_address_over() {
         bench.state.define(A, holding(&format!(" priority {priority}\n{vip}")));
         bench.state.hold(A);
         bench.settle(at(1));
-        // As a network manager does that finds it there.
+        // A network manager replaces the existing address.
         let address = foreign(1, [198, 51, 100, 1]);
         bench.other_hand(Request::AddAddress { address, mode: AddMode::Replace });
         bench.settle(at(2));
@@ -418,7 +416,7 @@ fn without_marks_the_state_store_remembers() {
     bench.state.hold(A);
     bench.settle(at(1));
     assert_eq!(bench.kept.as_ref().map(Vec::len), Some(1));
-    // One life ends while it holds, the next one while the kernel does not let go.
+    // One process crashes as MASTER, and the next one while the kernel refuses the removal.
     bench.die();
     bench.state.define(A, vips(&["198.51.100.1/24", "198.51.100.7/24"]));
     bench.state.hold(A);
@@ -465,7 +463,7 @@ fn routes_come_back_with_the_last_address() {
 
 #[test]
 fn the_interface_of_a_container_does_not_concern_a_gateway_in_our_subnet() {
-    // The interface that goes, the gateway, and whether the route is asked for again.
+    // The removed interface, the gateway, and whether the route is requested again.
     for (gone, gateway, again) in
         [(2, "198.51.100.9", 0), (1, "198.51.100.9", 1), (2, "203.0.113.9", 1)]
     {
@@ -502,7 +500,7 @@ fn a_changed_route_comes_back_when_the_change_is_taken_back() {
     assert_eq!(bench.look().routes().unwrap(), [ours]);
 }
 
-// ---- faults at random ---------------------------------------------------------------------------
+// ---- random faults ------------------------------------------------------------------------------
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -510,15 +508,15 @@ enum Step {
     Withdraw(usize),
     /// Another configuration for an owner.
     Define(usize, usize),
-    /// The next requests are refused, or only their answers are lost.
+    /// The next requests are refused, or only their responses are lost.
     Refuse(usize, bool),
     FailDump,
     LoseEvents,
     Ipv6(bool),
     Link(u32, bool),
-    /// Somebody removes an address: one of those that are there.
+    /// Another program removes one of the existing addresses.
     Steal(usize),
-    /// Somebody flushes our routes and rules.
+    /// Another program flushes our routes and rules.
     Flush,
     Time(u64),
     Die,
@@ -541,7 +539,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The first address stands there before us.
+/// The first address exists before the start.
 const HOLDINGS: [&str; 4] = [
     " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n }
  virtual_ipaddress_excluded {\n 2001:db8::7/64\n }",
@@ -555,7 +553,7 @@ const HOLDINGS: [&str; 4] = [
 
 const OWNERS: [Owner; 3] = [Owner::Static, A, B];
 
-/// What is there at the end: addresses, our routes, our rules.
+/// The final state: addresses, our routes, our rules.
 fn contents(bench: &mut Bench) -> (BTreeSet<String>, usize, usize) {
     let rules = bench.kernel.rules().unwrap();
     (bench.addresses(), bench.routes(), rules.iter().filter(|r| r.protocol == ROUTE_PROTO).count())
@@ -587,8 +585,7 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
                 wanted[owner].1 = false;
                 bench.state.withdraw(OWNERS[owner]);
             }
-            // A life that ends between a reload and its removals leaves what only the old
-            // configuration knew.
+            // A crash between a reload and its removals leaves the objects that only the old configuration had.
             Step::Define(owner, what) if !dies => {
                 wanted[owner].0 = what;
                 own_may_go |= OWNERS[owner] == Owner::Static && what != 0;
@@ -664,7 +661,7 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
     }
     let end = bench.pursue(now);
     assert!(end.since(now) <= Duration::from_secs(31), "{:?}", end.since(now));
-    // What a kernel has where nothing ever went wrong.
+    // The state of a kernel that had no faults.
     let mut ideal = Bench::new();
     if own_is_there && (!own_may_go || has_own(&mut bench)) {
         ideal.other_hand(add(own));

@@ -1,4 +1,4 @@
-//! What a reload leaves alone.
+//! Objects that a reload does not touch.
 
 use super::*;
 

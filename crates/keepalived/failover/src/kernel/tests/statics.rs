@@ -31,7 +31,7 @@ fn one_that_is_restored_begins_its_subnet_again() {
     bench.state.let_the_machine_first(1, at(2));
     bench.settle(at(2));
     assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.2", "198.51.100.100"]);
-    // The second one has no such claim.
+    // A secondary address does not become primary.
     bench.state.overtaken();
     bench.remove("198.51.100.2", 24, at(3));
     assert!(bench.state.overtaken().is_empty());
@@ -52,14 +52,14 @@ fn an_untracked_route_stays_when_its_source_goes_behind() {
     bench.state.let_the_machine_first(1, at(2));
     bench.state.flush(at(2));
     assert_eq!(bench.routes(), 0);
-    // Newer kernels tell of the routes that go with their source.
+    // Newer kernels report the routes that are removed with their source.
     bench.hear(routes.into_iter().map(MonitorEvent::RouteRemoved).collect(), at(2));
     bench.pursue(at(2));
     assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.100"]);
     assert_eq!(bench.routes(), 1);
 }
 
-/// The machine has had `2001:db8::7/64`, which the file lists without a prefix, and has just removed it.
+/// The machine has just removed its `2001:db8::7/64`, which is configured without a prefix.
 fn without_the_machines_ipv6_address() -> Bench {
     let mut bench = Bench::new();
     bench.add_others("2001:db8::7", 64, at(1));

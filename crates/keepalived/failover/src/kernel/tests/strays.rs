@@ -171,7 +171,7 @@ fn an_ipv6_address_with_two_prefixes_stays_while_one_owner_holds_it() {
 fn a_wide_rule_behind_a_narrow_one_goes_too() {
     let wide = "from 198.51.100.0/24 table 5 priority 100\n";
     let narrow = "from 198.51.100.0/24 iif eth1 table 5 priority 100\n";
-    // A reload adds the wide one: the kernel has it last, wherever the file does.
+    // A reload adds the wide rule, so the kernel has it last, whatever the configured order.
     for both in [[narrow, wide], [wide, narrow]] {
         let mut bench = Bench::new();
         bench.state.define(A, holding(&format!(" virtual_rules {{\n{narrow}}}")));
