@@ -40,7 +40,7 @@ pub(crate) struct Announcements {
     pub(crate) extra: ExtraAnnouncements,
     /// Addresses that a reload has added to a router and that are not announced yet.
     pub(crate) fresh: HashMap<RouterId, Vec<InterfaceAddress>>,
-    /// The hardware addresses of the [`speakers`] for what was announced, by their names.
+    /// The hardware addresses of the [`arp_links`] for what was announced, by their names.
     macs: HashMap<String, Vec<u8>>,
 }
 
@@ -63,16 +63,16 @@ impl Announcements {
     ) {
         for &(ifindex, ip) in addresses {
             let Some(link) = kernel.link_at(ifindex) else { continue };
-            for speaker in speakers(link, kernel) {
-                if !self.macs.contains_key(&speaker.name) {
-                    self.macs.insert(speaker.name.clone(), speaker.hw_address.clone());
+            for arp_link in arp_links(link, kernel) {
+                if !self.macs.contains_key(&arp_link.name) {
+                    self.macs.insert(arp_link.name.clone(), arp_link.hw_address.clone());
                 }
             }
             let routes_ipv6 = ip.is_ipv6() && forwarding.of(link);
             if let Some((kind, frame)) = frame(link, ip, routes_ipv6) {
                 let lane = plan.lanes.get(&link.name).copied();
-                let (lane, gaps) = lane.unwrap_or((Lane::Interface(ifindex), plan.gaps));
-                self.pacer.push(lane, gaps, kind, frame, repeat);
+                let (lane, intervals) = lane.unwrap_or((Lane::Interface(ifindex), plan.intervals));
+                self.pacer.push(lane, intervals, kind, frame, repeat);
             }
         }
     }
@@ -117,7 +117,7 @@ impl Announcements {
 
 /// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
 /// VMAC's address leave through its parent, whose ARP requests name that address as their sender.
-pub(crate) fn speakers<'k>(
+pub(crate) fn arp_links<'k>(
     link: &'k Link,
     kernel: &'k KernelState,
 ) -> impl Iterator<Item = &'k Link> {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_announced_where_nobody_asks() {
+    fn links_without_arp_get_no_announcement() {
         let quiet = Link { flags: LinkFlags::UP | LinkFlags::NOARP, ..link() };
         assert!(frame(&quiet, "198.51.100.7".parse().unwrap(), false).is_none());
         let tunnel = Link { hw_address: vec![192, 0, 2, 1], ..link() };

@@ -24,10 +24,10 @@ use role::{log_record, timestamp};
 use vrrp::{Track, TrackKind, TrackerState};
 
 use self::machine::{Change, Machine};
-pub(crate) use self::machine::{Halt, Settings, Standing};
+pub(crate) use self::machine::{Halt, InstanceState, Settings};
 use crate::kernel::Owner;
-use crate::plan::Holding;
-use crate::report::What;
+use crate::plan::ObjectSet;
+use crate::report::ObjectKind;
 use crate::role::Role;
 use crate::text;
 use crate::trackers::Trackers;
@@ -46,8 +46,8 @@ pub(crate) struct Anycast {
 
 impl Anycast {
     /// Goes on with what an earlier process was.
-    pub(crate) fn resume(standings: &[Standing]) -> Self {
-        Self { machine: Machine::resume(standings), waiting: Vec::new() }
+    pub(crate) fn resume(statuses: &[InstanceState]) -> Self {
+        Self { machine: Machine::resume(statuses), waiting: Vec::new() }
     }
 
     /// When the next change is due.
@@ -57,19 +57,19 @@ impl Anycast {
 
     /// Whether an instance is withdrawn until a proxy is known to be down.
     pub(crate) fn awaits_proxy(&self) -> bool {
-        self.machine.standings().any(|it| it.halt == Some(Halt::Proxy))
+        self.machine.statuses().any(|it| it.halt == Some(Halt::Proxy))
     }
 
     /// Whether an instance still serves after its withdrawal.
     pub(crate) fn is_draining(&self) -> bool {
-        self.machine.standings().any(|it| it.state == Reach::Draining)
+        self.machine.statuses().any(|it| it.state == Reach::Draining)
     }
 
     /// Answers the clients whose instance is not draining any more.
     fn answer(&mut self) {
         self.waiting.retain(|(name, answer)| {
-            let standing = self.machine.standings().find(|it| it.name == *name);
-            let reply = match standing.map(|it| it.state) {
+            let status = self.machine.statuses().find(|it| it.name == *name);
+            let reply = match status.map(|it| it.state) {
                 Some(Reach::Draining) => return true,
                 Some(Reach::Withdrawn) => Reply::Done(format!(
                     "{name} is withdrawn; its clients go to the nodes that still announce it"
@@ -99,7 +99,7 @@ pub(crate) fn service_addresses(of: &Announcement) -> impl Iterator<Item = Addre
     of.addresses.iter().map(|address| on(SERVICE, address))
 }
 
-fn look(trackers: &Trackers) -> impl Fn(&Track) -> TrackerState {
+fn lookup(trackers: &Trackers) -> impl Fn(&Track) -> TrackerState {
     |track| match trackers.get(track.kind, &track.name).map(|it| it.state) {
         // A script that cannot be run has no result.
         Some(TrackerState::Absent) if track.kind == vrrp::TrackKind::Script => {
@@ -144,7 +144,7 @@ impl Role {
     /// Announces and withdraws what has changed.
     pub(crate) fn follow_anycast(&mut self) {
         let now = self.now();
-        let changes = self.anycast.machine.update(&look(&self.trackers), now);
+        let changes = self.anycast.machine.update(&lookup(&self.trackers), now);
         if !changes.is_empty() {
             self.hold_announced();
             self.flush_kernel();
@@ -158,22 +158,22 @@ impl Role {
 
     /// Puts the addresses of announced instances on `sf-announced`, and removes others.
     pub(crate) fn hold_announced(&mut self) {
-        let standings = self.anycast.machine.standings();
+        let statuses = self.anycast.machine.statuses();
         let names: Vec<String> =
-            standings.filter(|it| it.state == Reach::Announced).map(|it| it.name.clone()).collect();
-        let holding = self.announced_addresses(|it| names.contains(&it.name.text));
-        self.kernel.define(Owner::Announced, holding);
+            statuses.filter(|it| it.state == Reach::Announced).map(|it| it.name.clone()).collect();
+        let objects = self.announced_addresses(|it| names.contains(&it.name.text));
+        self.kernel.define(Owner::Announced, objects);
     }
 
-    fn announced_addresses(&self, wanted: impl Fn(&Announcement) -> bool) -> Holding {
+    fn announced_addresses(&self, wanted: impl Fn(&Announcement) -> bool) -> ObjectSet {
         let all = self.model.announcements.iter().filter(|it| wanted(it));
         let addresses = all.flat_map(|it| &it.addresses).map(|it| on(ANNOUNCED, it)).collect();
-        Holding { addresses, ..Holding::default() }
+        ObjectSet { addresses, ..ObjectSet::default() }
     }
 
     fn keep_anycast(&mut self) {
-        let standings: Vec<Standing> = self.anycast.machine.standings().cloned().collect();
-        self.store.update(|kept| kept.announcements = standings);
+        let statuses: Vec<InstanceState> = self.anycast.machine.statuses().cloned().collect();
+        self.store.update(|kept| kept.announcements = statuses);
     }
 
     fn tell_announcement(&mut self, change: Change) {
@@ -210,7 +210,7 @@ impl Role {
             return false;
         }
         self.follow_anycast();
-        let state = self.anycast.machine.standings().find(|it| it.name == name).map(|it| it.state);
+        let state = self.anycast.machine.statuses().find(|it| it.name == name).map(|it| it.state);
         if state == Some(Reach::Draining) {
             self.anycast.waiting.push((name.to_owned(), answer.clone()));
         } else {
@@ -223,7 +223,7 @@ impl Role {
 
     /// `standfast handover --undo`. `None`: there is no such instance.
     pub(crate) fn announce_again(&mut self, name: &str) -> Option<Reply> {
-        self.anycast.machine.standings().find(|it| it.name == name)?;
+        self.anycast.machine.statuses().find(|it| it.name == name)?;
         self.anycast.machine.release(name, Halt::Operator);
         self.follow_anycast();
         self.keep_anycast();
@@ -231,8 +231,8 @@ impl Role {
     }
 
     /// Withdraws everything: the node stops.
-    pub(crate) fn stop_anycast(&mut self, most: Duration) {
-        self.anycast.machine.stop(most);
+    pub(crate) fn stop_anycast(&mut self, limit: Duration) {
+        self.anycast.machine.stop(limit);
         self.follow_anycast();
     }
 
@@ -263,30 +263,30 @@ impl Role {
     /// For `status` and `explain`.
     pub(crate) fn announcements(&self) -> Vec<snapshot::Announcement> {
         let mut place = 0;
-        let look = look(&self.trackers);
-        let all = self.anycast.machine.explain(&look).into_iter().zip(&self.model.announcements);
-        all.map(|((standing, faults, waiting_for), model)| {
-            let is_announced = standing.state == Reach::Announced;
+        let lookup = lookup(&self.trackers);
+        let all = self.anycast.machine.explain(&lookup).into_iter().zip(&self.model.announcements);
+        all.map(|((status, faults, waiting_for), model)| {
+            let is_announced = status.state == Reach::Announced;
             let addresses = model.addresses.iter().map(|address| {
                 let held = is_announced.then(|| {
                     place += 1;
-                    self.kernel.state_of(Owner::Announced, What::Address, place - 1)
+                    self.kernel.state_of(Owner::Announced, ObjectKind::Address, place - 1)
                 });
                 let (set, repaired) = held.unwrap_or_default();
                 let text = text::address(&on(ANNOUNCED, address));
                 Item { text, set, excluded: false, repaired }
             });
             snapshot::Announcement {
-                name: standing.name.clone(),
-                state: standing.state,
-                since: timestamp(standing.since),
-                cause: standing.cause.clone(),
+                name: status.name.clone(),
+                state: status.state,
+                since: timestamp(status.since),
+                cause: status.cause.clone(),
                 faults,
                 waiting_for,
-                withdrawn_by_operator: standing.halt == Some(Halt::Operator),
+                withdrawn_by_operator: status.halt == Some(Halt::Operator),
                 unheard: self.unheard(model),
                 addresses: addresses.collect(),
-                history: self.frame.records.of(&standing.name),
+                history: self.frame.records.of(&status.name),
             }
         })
         .collect()

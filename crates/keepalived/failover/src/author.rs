@@ -8,7 +8,7 @@ use std::fs;
 use sys::process::name_of;
 
 /// Maximum number of descriptors to inspect, because this runs on the timing thread.
-const MOST_DESCRIPTORS: usize = 4096;
+const MAX_DESCRIPTORS: usize = 4096;
 /// `NETLINK_ROUTE`, as /proc/net/netlink shows it.
 const ROUTE: &str = "0";
 
@@ -24,14 +24,14 @@ fn has_port(pid: u32, port: u32) -> bool {
     let inode = table.lines().find_map(|line| {
         // sk Eth Pid Groups Rmem Wmem Dump Locks Drops Inode
         let mut words = line.split_ascii_whitespace().skip(1);
-        let is_it = words.next()? == ROUTE && words.next()? == port;
-        words.nth(6).filter(|_| is_it)
+        let is_match = words.next()? == ROUTE && words.next()? == port;
+        words.nth(6).filter(|_| is_match)
     });
     let (Some(inode), Ok(open)) = (inode, fs::read_dir(format!("/proc/{pid}/fd"))) else {
         return false;
     };
     let socket = format!("socket:[{inode}]");
-    open.take(MOST_DESCRIPTORS)
+    open.take(MAX_DESCRIPTORS)
         .flatten()
         .any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == socket.as_str()))
 }

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_takes_over_for_silence_may_be_deaf() {
+    fn takeover_after_timeout_suggests_lost_adverts() {
         let master =
             |cause| EventKind::Transition { from: State::Backup, to: State::Master, cause };
         let silent = Duration::from_secs(1);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_cannot_be_read_say_nothing() {
+    fn failed_check_keeps_known_rules() {
         let (table, chain) = ("filter".into(), "input".into());
         let barrier = Barrier {
             instances: vec!["WEB".into()],

@@ -20,16 +20,16 @@ use crate::kernel::Owner;
 use crate::role::Role;
 
 /// The interval between ARP probes.
-const AGAIN: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long to wait for replies.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a router is probed after its last advert or reply. The engine repeats an event only every five minutes.
-const SUSPICION: Duration = Duration::from_secs(320);
+const SUSPECT_LIFETIME: Duration = Duration::from_secs(320);
 /// Equal results in a row that change a verdict: a former master keeps its addresses briefly, and a frame may be lost.
-const AGREEING: u8 = 2;
+const CONFIRMATIONS: u8 = 2;
 /// Limits for the broadcasts that forged adverts can cause: routers, and addresses for each.
-const SUSPECTS: usize = 16;
-const ADDRESSES: usize = 4;
+const MAX_SUSPECTS: usize = 16;
+const MAX_ADDRESSES: usize = 4;
 
 /// A router that sent a mismatched advert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,16 +44,16 @@ pub(crate) struct Suspect {
 }
 
 #[derive(Debug)]
-struct Case {
+struct Candidate {
     suspect: Suspect,
     until: Time,
     /// Results in a row that contradict `suspect.holds`.
-    doubts: u8,
+    contradictions: u8,
 }
 
 /// The parameters for probing one suspect.
 #[derive(Debug)]
-struct Inquiry {
+struct Probe {
     instance: String,
     suspect: Ipv4Addr,
     ifindex: u32,
@@ -64,7 +64,7 @@ struct Inquiry {
     virtual_ips: Vec<Ipv4Addr>,
 }
 
-impl Inquiry {
+impl Probe {
     /// The suspect's own address gets no probe: a machine that is booting would take that for a conflict.
     fn questions(&self) -> Vec<Question> {
         let probes = self.virtual_ips.iter().chain([&self.own]).copied().map(Question::probe);
@@ -73,26 +73,26 @@ impl Inquiry {
 
     /// The virtual IP for which the suspect replies.
     fn held(&self, answers: &[Answer]) -> Option<Ipv4Addr> {
-        let is_its = |mac: [u8; 6]| {
+        let is_suspect = |mac: [u8; 6]| {
             (mac == self.virtual_mac || answers.contains(&(self.suspect, mac)))
                 // A cloud network may reply for every address, including ours.
                 && !answers.contains(&(self.own, mac))
         };
-        let is_held = |ip: &Ipv4Addr| answers.iter().any(|&(it, mac)| it == *ip && is_its(mac));
+        let is_held = |ip: &Ipv4Addr| answers.iter().any(|&(it, mac)| it == *ip && is_suspect(mac));
         self.virtual_ips.iter().copied().find(is_held)
     }
 }
 
 /// For each probe with a result: the virtual IP that the suspect holds.
-type Results = Vec<(Option<Ipv4Addr>, Inquiry)>;
+type Results = Vec<(Option<Ipv4Addr>, Probe)>;
 
 /// The routers that have our virtual IPs, or may have them.
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
-    cases: Vec<Case>,
+    candidates: Vec<Candidate>,
     /// The running probe thread.
-    asking: Option<Receiver<Results>>,
-    again: Option<Time>,
+    running: Option<Receiver<Results>>,
+    next_probe: Option<Time>,
 }
 
 impl Duplicates {
@@ -104,12 +104,12 @@ impl Duplicates {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.again
+        self.next_probe
     }
 
     /// The confirmed duplicates of a router.
     pub(crate) fn of(&self, router: &RouterSnapshot) -> Vec<Duplicate> {
-        let suspects = self.cases.iter().map(|it| &it.suspect);
+        let suspects = self.candidates.iter().map(|it| &it.suspect);
         let shown = |it: &Suspect| {
             let (holds, since) = it.holds?;
             let (sign, hint) = (it.sign.clone(), it.hint.clone());
@@ -121,45 +121,45 @@ impl Duplicates {
             .collect()
     }
 
-    fn case(&mut self, instance: &str, address: Ipv4Addr) -> Option<&mut Case> {
-        let is_it = |it: &Suspect| it.instance == instance && it.address == address;
-        self.cases.iter_mut().find(|it| is_it(&it.suspect))
+    fn candidate(&mut self, instance: &str, address: Ipv4Addr) -> Option<&mut Candidate> {
+        let is_match = |it: &Suspect| it.instance == instance && it.address == address;
+        self.candidates.iter_mut().find(|it| is_match(&it.suspect))
     }
 
     fn suspect(&mut self, suspect: Suspect, now: Time) {
-        self.again.get_or_insert(now + AGAIN);
-        let until = now + SUSPICION;
-        if let Some(case) = self.case(&suspect.instance, suspect.address) {
-            case.suspect = Suspect { holds: case.suspect.holds, ..suspect };
-            case.until = until;
+        self.next_probe.get_or_insert(now + PROBE_INTERVAL);
+        let until = now + SUSPECT_LIFETIME;
+        if let Some(candidate) = self.candidate(&suspect.instance, suspect.address) {
+            candidate.suspect = Suspect { holds: candidate.suspect.holds, ..suspect };
+            candidate.until = until;
             return;
         }
-        if self.cases.len() >= SUSPECTS {
-            let unproven = self.cases.iter().position(|it| it.suspect.holds.is_none());
+        if self.candidates.len() >= MAX_SUSPECTS {
+            let unproven = self.candidates.iter().position(|it| it.suspect.holds.is_none());
             let Some(oldest) = unproven else { return };
-            self.cases.remove(oldest);
+            self.candidates.remove(oldest);
         }
-        self.cases.push(Case { suspect, until, doubts: 0 });
+        self.candidates.push(Candidate { suspect, until, contradictions: 0 });
     }
 
     /// Records a result. Returns the suspect if its verdict has changed.
-    fn learn(&mut self, inquiry: &Inquiry, held: Option<Ipv4Addr>, now: Now) -> Option<Suspect> {
-        let case = self.case(&inquiry.instance, inquiry.suspect)?;
+    fn record(&mut self, probe: &Probe, held: Option<Ipv4Addr>, now: Now) -> Option<Suspect> {
+        let candidate = self.candidate(&probe.instance, probe.suspect)?;
         if held.is_some() {
-            case.until = now.mono + SUSPICION;
+            candidate.until = now.mono + SUSPECT_LIFETIME;
         }
-        if held.is_some() == case.suspect.holds.is_some() {
-            case.suspect.holds = held.zip(case.suspect.holds.map(|(_, since)| since));
-            case.doubts = 0;
+        if held.is_some() == candidate.suspect.holds.is_some() {
+            candidate.suspect.holds = held.zip(candidate.suspect.holds.map(|(_, since)| since));
+            candidate.contradictions = 0;
             return None;
         }
-        case.doubts += 1;
-        if case.doubts < AGREEING {
+        candidate.contradictions += 1;
+        if candidate.contradictions < CONFIRMATIONS {
             return None;
         }
-        case.doubts = 0;
-        case.suspect.holds = held.map(|ip| (ip, timestamp(now.unix)));
-        Some(case.suspect.clone())
+        candidate.contradictions = 0;
+        candidate.suspect.holds = held.map(|ip| (ip, timestamp(now.unix)));
+        Some(candidate.suspect.clone())
     }
 }
 
@@ -171,11 +171,11 @@ fn v4(address: IpAddr) -> Option<Ipv4Addr> {
 }
 
 /// Probes one interface after the other. An interface with an error yields no result.
-fn ask(mut inquiries: Vec<Inquiry>) -> Results {
+fn run_probes(mut probes: Vec<Probe>) -> Results {
     let mut results = Vec::new();
-    while let Some(&Inquiry { ifindex, mac, .. }) = inquiries.first() {
-        let here: Vec<_> = inquiries.extract_if(.., |it| it.ifindex == ifindex).collect();
-        let questions: BTreeSet<_> = here.iter().flat_map(Inquiry::questions).collect();
+    while let Some(&Probe { ifindex, mac, .. }) = probes.first() {
+        let here: Vec<_> = probes.extract_if(.., |it| it.ifindex == ifindex).collect();
+        let questions: BTreeSet<_> = here.iter().flat_map(Probe::questions).collect();
         match who_has(ifindex, mac, &Vec::from_iter(questions), PROBE_TIMEOUT) {
             Ok(answers) => results.extend(here.into_iter().map(|it| (it.held(&answers), it))),
             Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
@@ -202,33 +202,33 @@ impl Role {
 
     /// Asks for all suspects, if that is due.
     pub(crate) fn ask_suspects(&mut self, now: Time) {
-        if self.duplicates.again.take_if(|at| *at <= now).is_none() {
+        if self.duplicates.next_probe.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let mut cases = std::mem::take(&mut self.duplicates.cases);
-        cases.retain(|it| it.until > now);
-        let mut inquiries = Vec::new();
-        for case in &mut cases {
-            let router = self.master_named(&case.suspect.instance);
-            match router.and_then(|it| self.inquiry(&it, case.suspect.address)) {
-                Some(inquiry) => inquiries.push(inquiry),
-                None => (case.suspect.holds, case.doubts) = (None, 0),
+        let mut candidates = std::mem::take(&mut self.duplicates.candidates);
+        candidates.retain(|it| it.until > now);
+        let mut probes = Vec::new();
+        for candidate in &mut candidates {
+            let router = self.master_named(&candidate.suspect.instance);
+            match router.and_then(|it| self.probe(&it, candidate.suspect.address)) {
+                Some(probe) => probes.push(probe),
+                None => (candidate.suspect.holds, candidate.contradictions) = (None, 0),
             }
         }
-        self.duplicates.again = (!cases.is_empty()).then_some(now + AGAIN);
-        self.duplicates.cases = cases;
+        self.duplicates.next_probe = (!candidates.is_empty()).then_some(now + PROBE_INTERVAL);
+        self.duplicates.candidates = candidates;
         self.keep_suspects();
-        if inquiries.is_empty() || self.duplicates.asking.is_some() || self.frame.is_stopping() {
+        if probes.is_empty() || self.duplicates.running.is_some() || self.frame.is_stopping() {
             return;
         }
         let (tell, results) = channel();
         let waker = self.events.waker();
         let work = move || {
-            let _ = tell.send(ask(inquiries));
+            let _ = tell.send(run_probes(probes));
             waker.wake();
         };
         match std::thread::Builder::new().name("arp".into()).spawn(work) {
-            Ok(_) => self.duplicates.asking = Some(results),
+            Ok(_) => self.duplicates.running = Some(results),
             Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
         }
     }
@@ -239,7 +239,7 @@ impl Role {
     }
 
     /// `None` if there is no way to ask.
-    fn inquiry(&self, router: &RouterSnapshot, suspect: Ipv4Addr) -> Option<Inquiry> {
+    fn probe(&self, router: &RouterSnapshot, suspect: Ipv4Addr) -> Option<Probe> {
         let kernel = &self.kernel;
         let link = kernel.link(router.interface.as_ref()?)?;
         // The suspect has a route to the source of adverts.
@@ -248,11 +248,11 @@ impl Role {
         // Not those of a VMAC: each answer would turn the switch, and so our clients, to the other node.
         let held = kernel.held_addresses(Owner::Router(router.id));
         let held = held.filter(|it| it.ifindex == link.index).filter_map(|it| v4(it.ip));
-        let virtual_ips: Vec<_> = held.filter(|ip| *ip != suspect).take(ADDRESSES).collect();
+        let virtual_ips: Vec<_> = held.filter(|ip| *ip != suspect).take(MAX_ADDRESSES).collect();
         if virtual_ips.is_empty() {
             return None;
         }
-        Some(Inquiry {
+        Some(Probe {
             instance: router.name.clone(),
             suspect,
             ifindex: link.index,
@@ -265,17 +265,17 @@ impl Role {
 
     /// Takes the results of the thread, if there are any.
     pub(crate) fn suspects_were_asked(&mut self) {
-        let Some(asking) = &self.duplicates.asking else { return };
-        let results = match asking.try_recv() {
+        let Some(running) = &self.duplicates.running else { return };
+        let results = match running.try_recv() {
             Ok(results) => results,
             Err(TryRecvError::Empty) => return,
             Err(TryRecvError::Disconnected) => Vec::new(),
         };
-        self.duplicates.asking = None;
+        self.duplicates.running = None;
         let now = self.now();
-        for (held, inquiry) in results {
-            if self.master_named(&inquiry.instance).is_some()
-                && let Some(suspect) = self.duplicates.learn(&inquiry, held, now)
+        for (held, probe) in results {
+            if self.master_named(&probe.instance).is_some()
+                && let Some(suspect) = self.duplicates.record(&probe, held, now)
             {
                 self.tell_verdict(suspect);
             }
@@ -298,7 +298,7 @@ impl Role {
     }
 
     fn keep_suspects(&mut self) {
-        let suspects = self.duplicates.cases.iter().map(|it| it.suspect.clone()).collect();
+        let suspects = self.duplicates.candidates.iter().map(|it| it.suspect.clone()).collect();
         self.store.update(|kept| kept.suspects = suspects);
     }
 }
@@ -311,8 +311,8 @@ mod tests {
     const OTHER: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
     const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
 
-    fn inquiry() -> Inquiry {
-        Inquiry {
+    fn probe() -> Probe {
+        Probe {
             instance: "A".into(),
             suspect: OTHER,
             ifindex: 2,
@@ -328,13 +328,13 @@ mod tests {
     }
 
     /// Whether the verdict on the other node has changed.
-    fn learn(duplicates: &mut Duplicates, held: Option<Ipv4Addr>) -> bool {
-        duplicates.learn(&inquiry(), held, Now::new(Time(0), Duration::ZERO)).is_some()
+    fn record(duplicates: &mut Duplicates, held: Option<Ipv4Addr>) -> bool {
+        duplicates.record(&probe(), held, Now::new(Time(0), Duration::ZERO)).is_some()
     }
 
     #[test]
-    fn only_an_answer_of_the_suspect_counts() {
-        let (it, theirs, third) = (inquiry(), [2; 6], [3; 6]);
+    fn only_a_reply_from_the_suspect_counts() {
+        let (it, theirs, third) = (probe(), [2; 6], [3; 6]);
         assert_eq!(it.held(&[(OTHER, theirs), (VIP, theirs)]), Some(VIP));
         assert_eq!(it.held(&[(VIP, it.virtual_mac)]), Some(VIP));
         assert_eq!(it.held(&[(OTHER, theirs)]), None);
@@ -344,25 +344,25 @@ mod tests {
 
     #[test]
     fn the_address_of_the_suspect_gets_no_probe() {
-        assert!(!inquiry().questions().contains(&Question::probe(OTHER)));
+        assert!(!probe().questions().contains(&Question::probe(OTHER)));
     }
 
     #[test]
-    fn one_result_changes_no_verdict() {
+    fn single_result_does_not_change_the_verdict() {
         let mut duplicates = Duplicates::resume(&[suspect(OTHER)], Time(0));
         let results = [true, false, true, true, false, true, false, false];
-        let changes = results.map(|it| learn(&mut duplicates, it.then_some(VIP)));
+        let changes = results.map(|it| record(&mut duplicates, it.then_some(VIP)));
         assert_eq!(changes, [false, false, false, true, false, false, false, true]);
     }
 
     #[test]
-    fn forged_adverts_displace_no_master_that_was_found() {
+    fn forged_adverts_do_not_evict_a_confirmed_duplicate() {
         let mut duplicates = Duplicates::resume(&[suspect(OTHER)], Time(0));
-        assert!(!learn(&mut duplicates, Some(VIP)) && learn(&mut duplicates, Some(VIP)));
+        assert!(!record(&mut duplicates, Some(VIP)) && record(&mut duplicates, Some(VIP)));
         for host in 2..=255 {
             duplicates.suspect(suspect(Ipv4Addr::new(198, 51, 100, host)), Time(0));
         }
-        assert_eq!(duplicates.cases.len(), SUSPECTS);
-        assert!(duplicates.case("A", OTHER).is_some_and(|it| it.suspect.holds.is_some()));
+        assert_eq!(duplicates.candidates.len(), MAX_SUSPECTS);
+        assert!(duplicates.candidate("A", OTHER).is_some_and(|it| it.suspect.holds.is_some()));
     }
 }

@@ -15,22 +15,22 @@ use crate::role::Role;
 #[derive(Debug, Default)]
 pub(crate) struct ExtraAnnouncements {
     queue: BTreeSet<(Time, RouterId)>,
-    of: HashMap<RouterId, (Time, Duration)>,
+    timers: HashMap<RouterId, (Time, Duration)>,
 }
 
 impl ExtraAnnouncements {
     /// Starts announcing every `period`, unless it does already.
-    fn begin(&mut self, router: RouterId, period: Duration, now: Time) {
-        if self.of.get(&router).is_some_and(|(_, known)| *known == period) {
+    fn start(&mut self, router: RouterId, period: Duration, now: Time) {
+        if self.timers.get(&router).is_some_and(|(_, known)| *known == period) {
             return;
         }
         self.end(router);
-        self.of.insert(router, (now + period, period));
+        self.timers.insert(router, (now + period, period));
         self.queue.insert((now + period, router));
     }
 
     pub(crate) fn end(&mut self, router: RouterId) {
-        if let Some((at, _)) = self.of.remove(&router) {
+        if let Some((at, _)) = self.timers.remove(&router) {
             self.queue.remove(&(at, router));
         }
     }
@@ -48,7 +48,7 @@ impl ExtraAnnouncements {
         {
             self.queue.pop_first();
             out.push(router);
-            if let Some((next, period)) = self.of.get_mut(&router) {
+            if let Some((next, period)) = self.timers.get_mut(&router) {
                 *next = now + *period;
                 self.queue.insert((*next, router));
             }
@@ -65,7 +65,7 @@ impl Role {
         let now = self.now().mono;
         let schedule = &mut self.announcements.extra;
         match period.filter(|period| !period.is_zero()) {
-            Some(period) => schedule.begin(router, period, now),
+            Some(period) => schedule.start(router, period, now),
             None => schedule.end(router),
         }
     }
@@ -101,15 +101,15 @@ mod tests {
     }
 
     #[test]
-    fn they_come_each_period_until_the_end() {
+    fn announcements_repeat_each_period_until_ended() {
         let mut extra = ExtraAnnouncements::default();
-        extra.begin(A, Duration::from_secs(60), at(0));
-        extra.begin(A, Duration::from_secs(60), at(30));
+        extra.start(A, Duration::from_secs(60), at(0));
+        extra.start(A, Duration::from_secs(60), at(30));
         assert_eq!(extra.poll_timeout(), Some(at(60)));
         assert_eq!(extra.due(at(59)), []);
         assert_eq!(extra.due(at(60)), [A]);
         assert_eq!(extra.poll_timeout(), Some(at(120)));
-        extra.begin(A, Duration::from_secs(10), at(70));
+        extra.start(A, Duration::from_secs(10), at(70));
         assert_eq!(extra.poll_timeout(), Some(at(80)));
         extra.end(A);
         assert_eq!(extra.poll_timeout(), None);

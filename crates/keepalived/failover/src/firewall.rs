@@ -26,15 +26,15 @@ pub(crate) struct Firewall {
     /// Reports changes by others.
     watch: Option<Watch>,
     /// The last error, so that it is logged once.
-    complaint: Option<String>,
-    told_iptables: bool,
+    last_error: Option<String>,
+    logged_iptables: bool,
     /// The configuration has addresses that are blocked while they are held.
-    closes: bool,
+    blocks_addresses: bool,
     /// Rules of an earlier process were removed or replaced.
-    has_begun: bool,
+    has_synced: bool,
     /// Limits how often removed rules are restored immediately.
     budget: Budget,
-    told_rival: bool,
+    logged_conflict: bool,
 }
 
 impl Firewall {
@@ -50,17 +50,17 @@ impl Firewall {
         wanted.vmacs.extend(self.vmacs.iter().filter(stays));
         self.vmacs.clone_from(&wanted.vmacs);
         wanted.closed.extend(&self.drained);
-        self.closes = !wanted.prepared.is_empty();
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        self.blocks_addresses = !wanted.prepared.is_empty();
+        let is_first_sync = !std::mem::replace(&mut self.has_synced, true);
         if wanted == Wanted::default() {
-            if is_first {
+            if is_first_sync {
                 remove_leftovers(options(model));
             }
             return self.remove();
         }
-        let told = &model.global.firewall;
-        if (told.iptables.is_some() || told.ipsets.is_some()) && !self.told_iptables {
-            self.told_iptables = true;
+        let settings = &model.global.firewall;
+        if (settings.iptables.is_some() || settings.ipsets.is_some()) && !self.logged_iptables {
+            self.logged_iptables = true;
             log::info!("vrrp_iptables and vrrp_ipsets: nftables is used instead");
         }
         let options = options(model);
@@ -70,15 +70,15 @@ impl Firewall {
         let applied = self.apply(options, &wanted);
         if let Err(error) = &applied {
             let error = error.to_string();
-            if self.complaint.as_ref() != Some(&error) {
+            if self.last_error.as_ref() != Some(&error) {
                 log::error!("packet filter (nftables): {error}");
-                if self.closes {
+                if self.blocks_addresses {
                     log::error!("  traffic to addresses with no_accept is not dropped");
                 }
-                self.complaint = Some(error);
+                self.last_error = Some(error);
             }
         } else {
-            self.complaint = None;
+            self.last_error = None;
         }
         applied.is_ok()
     }
@@ -89,18 +89,18 @@ impl Firewall {
     }
 
     /// Whether the rules depend on which addresses are held.
-    pub(crate) fn closes(&self) -> bool {
-        self.closes
+    pub(crate) fn blocks_addresses(&self) -> bool {
+        self.blocks_addresses
     }
 
     /// Whether there are VMACs whose membership reports go through their parents.
-    pub(crate) fn diverts_reports(&self) -> bool {
+    pub(crate) fn diverts_igmp(&self) -> bool {
         !self.vmacs.is_empty()
     }
 
     /// The last error, for `status`.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.complaint.as_ref().map(|error| format!("packet filter (nftables): {error}"))
+    pub(crate) fn error(&self) -> Option<String> {
+        self.last_error.as_ref().map(|error| format!("packet filter (nftables): {error}"))
     }
 
     fn apply(&mut self, options: NftablesOptions, wanted: &Wanted) -> Result<(), KernelError> {
@@ -112,7 +112,7 @@ impl Firewall {
     }
 
     /// Starts watching for changes by others once there are rules; `false` if this is to be tried again.
-    pub(crate) fn begin_watch(&mut self, register: impl FnOnce(&Watch) -> io::Result<()>) -> bool {
+    pub(crate) fn start_watch(&mut self, register: impl FnOnce(&Watch) -> io::Result<()>) -> bool {
         let (None, Some((_, table))) = (&self.watch, &mut self.table) else { return true };
         let watch = match Watch::open() {
             Ok(watch) => register(&watch).map(|()| watch),
@@ -147,13 +147,13 @@ impl Firewall {
 
     /// Logs a removal, and returns whether to repair it immediately. Two daemons with the same table would otherwise
     /// replace each other's rules endlessly.
-    pub(crate) fn repairs_at_once(&mut self, now: Time) -> bool {
+    pub(crate) fn may_repair_now(&mut self, now: Time) -> bool {
         let at_once = self.budget.take(now);
         if at_once {
             log::warn!(
                 "another program removed the packet filter's rules for virtual addresses; restoring them"
             );
-        } else if !std::mem::replace(&mut self.told_rival, true) {
+        } else if !std::mem::replace(&mut self.logged_conflict, true) {
             log::warn!(
                 "the packet filter's rules keep being removed; restoring them once a second"
             );
@@ -181,14 +181,14 @@ impl Firewall {
             && let Err(error) = table.remove()
         {
             let error = error.to_string();
-            if self.complaint.as_ref() != Some(&error) {
+            if self.last_error.as_ref() != Some(&error) {
                 log::warn!("packet filter (nftables): cannot remove the rules: {error}");
-                self.complaint = Some(error);
+                self.last_error = Some(error);
             }
             return false;
         }
         self.table = None;
-        self.complaint = None;
+        self.last_error = None;
         true
     }
 }
@@ -202,24 +202,24 @@ fn remove_leftovers(options: NftablesOptions) {
 }
 
 fn options(model: &Model) -> NftablesOptions {
-    let told = &model.global.firewall;
+    let settings = &model.global.firewall;
     let default = NftablesOptions::default();
     NftablesOptions {
-        table: told.nftables.clone().unwrap_or(default.table),
-        priority: told.priority.unwrap_or(default.priority),
-        counters: told.counters,
+        table: settings.nftables.clone().unwrap_or(default.table),
+        priority: settings.priority.unwrap_or(default.priority),
+        counters: settings.counters,
     }
 }
 
 /// The rules for the configuration and the existing interfaces.
 fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     let mut out = Wanted::default();
-    for instance in model.vrrp.iter().filter(|it| is_closed(it)) {
+    for instance in model.vrrp.iter().filter(|it| is_blocked(it)) {
         out.prepared.extend(instance.all_addresses().map(|it| Family::of(&it.ip())));
         out.closed.extend(closed(instance, kernel));
     }
     if !out.closed.is_empty() {
-        let here = kernel.addresses_to_close();
+        let here = kernel.blocked_addresses();
         out.closed.retain(|closed| here.contains(&closed.ip));
     }
     for device in vmac::wanted(model).iter().filter(|device| device.is_vmac()) {
@@ -236,7 +236,7 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
 }
 
 /// Whether traffic to an instance's addresses is dropped (`no_accept`).
-pub(crate) fn is_closed(instance: &Instance) -> bool {
+pub(crate) fn is_blocked(instance: &Instance) -> bool {
     !instance.accept && !instance.is_owner()
 }
 
@@ -267,7 +267,7 @@ mod tests {
 
     use super::*;
     use crate::kernel::Owner;
-    use crate::plan::Holding;
+    use crate::plan::ObjectSet;
 
     fn kernel() -> KernelState {
         let mut kernel = FakeKernel::with_links(2);
@@ -292,7 +292,7 @@ mod tests {
 
     fn closed_addresses(model: &Model) -> Vec<(IpAddr, Option<u32>)> {
         let mut kernel = kernel();
-        kernel.define(ROUTER, Holding::of(&model.vrrp[0]));
+        kernel.define(ROUTER, ObjectSet::of(&model.vrrp[0]));
         kernel.hold(ROUTER);
         wanted(model, &kernel).closed.iter().map(|c| (c.ip, c.ifindex)).collect()
     }
@@ -301,12 +301,12 @@ mod tests {
     const VIPS: &str = " virtual_ipaddress {\n fe80::51/64\n 2001:db8::51/64\n }\n";
 
     #[test]
-    fn without_need_there_is_no_rule() {
+    fn plain_instance_needs_no_rules() {
         assert_eq!(wanted(&model("", VIPS), &kernel()), Wanted::default());
     }
 
     #[test]
-    fn addresses_with_no_accept_are_closed_and_local_ones_on_their_link_only() {
+    fn no_accept_blocks_addresses_and_link_local_ones_only_on_their_link() {
         let expected =
             [("fe80::51".parse().unwrap(), Some(1)), ("2001:db8::51".parse().unwrap(), None)];
         let mut found = closed_addresses(&model("", &format!(" no_accept\n{VIPS}")));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_does_not_close_what_another_instance_accepts() {
+    fn backup_does_not_block_what_another_instance_accepts() {
         let other = "vrrp_instance B {\n interface eth0\n virtual_router_id 52";
         let model = model("", &format!(" accept\n{VIPS}}}\n{other}\n no_accept\n{VIPS}"));
         assert_eq!(model.vrrp[1].vips.len(), 2);
@@ -324,13 +324,13 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_is_never_closed() {
+    fn owner_is_never_blocked() {
         let owner = format!(" no_accept\n priority 255\n{VIPS}");
         assert_eq!(closed_addresses(&model("", &owner)), []);
     }
 
     #[test]
-    fn reports_of_a_vmac_leave_by_its_parent() {
+    fn vmac_reports_are_sent_through_the_parent() {
         let vmacs = wanted(&model("", &format!(" use_vmac v51\n{VIPS}")), &kernel()).vmacs;
         let vmacs: Vec<_> = vmacs.iter().map(|v| (v.family, v.ifindex, v.parent)).collect();
         assert_eq!(vmacs, [(Family::V6, 3, 1)]);

@@ -148,7 +148,7 @@ impl Role {
                 MonitorEvent::PathFilter(None) => self.check_path_filters_soon(),
                 MonitorEvent::PathFilter(Some(index)) => {
                     if let Some(link) = self.kernel.link_at(index) {
-                        self.devices.lift_path_filter(&self.model, &link.name);
+                        self.devices.reset_rp_filter(&self.model, &link.name);
                     }
                 }
                 MonitorEvent::Overrun => {
@@ -164,7 +164,7 @@ impl Role {
         if addresses_changed {
             self.feed_sources();
         }
-        self.let_the_machine_first();
+        self.move_behind_host_address();
         self.keep_ways();
         self.tell_kernel_troubles();
     }
@@ -228,7 +228,7 @@ impl Role {
 
     /// Logs what the kernel refused and what others removed.
     pub(crate) fn tell_kernel_troubles(&mut self) {
-        for told in self.kernel.told() {
+        for told in self.kernel.take_notices() {
             let (owner, severity, kind, text, hint) = match told {
                 KernelNotice::Refused { owner, text, error } => (
                     owner,
@@ -237,7 +237,7 @@ impl Role {
                     format!("the kernel rejected {text}: {error}"),
                     Some("retrying until it is added"),
                 ),
-                KernelNotice::Set { owner, text } => (
+                KernelNotice::Added { owner, text } => (
                     owner,
                     Severity::Info,
                     "kernel-accepted",
@@ -253,7 +253,7 @@ impl Role {
                     ),
                     None,
                 ),
-                KernelNotice::Stays { owner, text, error } => (
+                KernelNotice::RemovalFailed { owner, text, error } => (
                     owner,
                     Severity::Error,
                     "kernel-keeps",
@@ -294,7 +294,7 @@ impl Role {
 
     pub(crate) fn worker_report(&mut self, report: Report) {
         match report {
-            Report::CheckOutput { name, line } => self.trackers.note_output(name, line),
+            Report::CheckOutput { name, line } => self.trackers.set_output(name, line),
             Report::ProxyLeaves { parts } => self.proxy_leaves(&parts),
             Report::ProxyLeft => self.proxy_left(),
             // The proxy would wait for the drain, and the script for the proxy.
@@ -365,7 +365,7 @@ impl Role {
         }
         self.observe(kind, name, Observation { state, detail, is_stopped });
         if matches!(report.detail, TrackerDetail::Proxy(ProxyFinding::CannotServe)) {
-            self.trackers.doubt(name);
+            self.trackers.mark_unservable(name);
         }
     }
 

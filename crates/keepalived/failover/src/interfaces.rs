@@ -9,9 +9,9 @@ use vrrp::Time;
 #[derive(Debug)]
 struct Watched {
     /// The last reported state; `None` before the first report.
-    told: Option<bool>,
+    reported: Option<bool>,
     /// The kernel's state.
-    now: bool,
+    is_up: bool,
     /// When a pending change is reported.
     due: Option<Time>,
 }
@@ -33,8 +33,11 @@ impl Interfaces {
         let mut old = std::mem::take(&mut self.watched);
         self.watched = names
             .map(|name| {
-                let state =
-                    old.remove(&name).unwrap_or(Watched { told: None, now: false, due: None });
+                let state = old.remove(&name).unwrap_or(Watched {
+                    reported: None,
+                    is_up: false,
+                    due: None,
+                });
                 (name, state)
             })
             .collect();
@@ -42,10 +45,10 @@ impl Interfaces {
     }
 
     /// Restores the states that an earlier process reported last, so that a change since then is delayed too.
-    pub(crate) fn recall(&mut self, told: impl Fn(&str) -> Option<bool>) {
+    pub(crate) fn resume(&mut self, reported: impl Fn(&str) -> Option<bool>) {
         for (name, watched) in &mut self.watched {
             if self.delays.contains_key(name) {
-                watched.told = told(name);
+                watched.reported = reported(name);
             }
         }
     }
@@ -53,20 +56,20 @@ impl Interfaces {
     /// Updates the kernel's state. Returns the state if a change is to be reported at once.
     pub(crate) fn set(&mut self, name: &str, up: bool, now: Time) -> Option<bool> {
         let watched = self.watched.get_mut(name)?;
-        watched.now = up;
-        let Some(told) = watched.told else {
+        watched.is_up = up;
+        let Some(reported) = watched.reported else {
             // The first state is no change.
-            watched.told = Some(up);
+            watched.reported = Some(up);
             return Some(up);
         };
-        if told == up {
+        if reported == up {
             watched.due = None;
             return None;
         }
         let (down_delay, up_delay) = self.delays.get(name).copied().unwrap_or_default();
         let delay = if up { up_delay } else { down_delay };
         if delay.is_zero() {
-            watched.told = Some(up);
+            watched.reported = Some(up);
             watched.due = None;
             return Some(up);
         }
@@ -76,7 +79,7 @@ impl Interfaces {
 
     /// Whether an interface counts as up.
     pub(crate) fn is_up(&self, name: &str) -> bool {
-        self.watched.get(name).and_then(|w| w.told).unwrap_or(false)
+        self.watched.get(name).and_then(|w| w.reported).unwrap_or(false)
     }
 
     /// When the next pending change is due.
@@ -90,8 +93,8 @@ impl Interfaces {
         for (name, watched) in &mut self.watched {
             if watched.due.is_some_and(|due| due <= now) {
                 watched.due = None;
-                watched.told = Some(watched.now);
-                out.push((name.clone(), watched.now));
+                watched.reported = Some(watched.is_up);
+                out.push((name.clone(), watched.is_up));
             }
         }
         out.sort_unstable();
@@ -115,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn without_delays_a_change_counts_at_once() {
+    fn without_delays_a_change_is_reported_immediately() {
         let mut eth = interfaces(0, 0);
         assert_eq!(eth.set("eth0", true, at(0)), Some(true));
         assert_eq!(eth.set("eth0", true, at(1)), None);
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_flap_is_never_seen() {
+    fn short_flap_is_not_reported() {
         let mut eth = interfaces(3, 0);
         eth.set("eth0", true, at(0));
         assert_eq!(eth.set("eth0", false, at(10)), None);
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_lasts_counts_after_the_delay() {
+    fn lasting_change_is_reported_after_the_delay() {
         let mut eth = interfaces(3, 5);
         eth.set("eth0", true, at(0));
         eth.set("eth0", false, at(10));

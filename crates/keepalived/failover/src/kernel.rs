@@ -60,11 +60,11 @@ pub(crate) enum KernelNotice {
     /// The kernel refused a request; it is retried.
     Refused { owner: Owner, text: String, error: String },
     /// A request that was refused before has succeeded.
-    Set { owner: Owner, text: String },
+    Added { owner: Owner, text: String },
     /// A held IPv6 address failed duplicate address detection, and was added again.
     Duplicate { owner: Owner, ip: IpAddr },
     /// A removal failed; it is retried.
-    Stays { owner: Owner, text: String, error: String },
+    RemovalFailed { owner: Owner, text: String, error: String },
     /// Another program removed one of our objects; it is restored at once, or later if rate-limited (`slowed`). `by`:
     /// the netlink port of that program, if the kernel reports it.
     Removed { owner: Owner, text: String, times: u32, slowed: bool, by: Option<u32> },
@@ -91,7 +91,7 @@ pub(crate) struct KernelState {
     goals: Goals,
     /// The objects of a holding owner were redefined since the last batch.
     redefined: bool,
-    /// The result of [`Self::addresses_to_close`] may have changed.
+    /// The result of [`Self::blocked_addresses`] may have changed.
     moved: bool,
     /// That result may have lost addresses, which can wait for the last batch.
     left: bool,
@@ -102,11 +102,11 @@ pub(crate) struct KernelState {
     /// Changes that may have removed routes implicitly.
     disrupted: BTreeSet<Disrupted>,
     /// Interfaces on which an address of the machine is secondary to one of ours.
-    overtaken: BTreeSet<u32>,
+    misordered: BTreeSet<u32>,
     /// The machine's own primary addresses, including removed ones.
     first: HashMap<Subnet, IpAddr>,
     /// Primary addresses that we are about to remove.
-    first_leaving: HashMap<Subnet, IpAddr>,
+    leaving_primaries: HashMap<Subnet, IpAddr>,
     /// Subnets that lost their primary address while a VMAC of the interface kept one.
     left_to_vmacs: HashSet<Subnet>,
     /// IPv6 addresses that have failed duplicate address detection. Some may be gone since.
@@ -117,8 +117,8 @@ pub(crate) struct KernelState {
     retry_now: bool,
     /// Our own removals whose netlink notification is still expected: number and time.
     own_removals: HashMap<Key, (u32, Time)>,
-    told: Vec<KernelNotice>,
-    /// See [`Self::lost_addresses`].
+    notices: Vec<KernelNotice>,
+    /// See [`Self::take_lost_addresses`].
     lost: Vec<(Owner, IpAddr)>,
     /// Whether the kernel stores who added an address (`IFA_PROTO`).
     marks: bool,
@@ -126,8 +126,8 @@ pub(crate) struct KernelState {
     inherited: Option<HashSet<String>>,
     unmarked_changed: bool,
     /// The interfaces that the kernel had chosen for the routes of an earlier process.
-    inherited_ways: HopInterfaces,
-    ways_changed: bool,
+    inherited_hops: HopInterfaces,
+    chosen_changed: bool,
 }
 
 impl KernelState {
@@ -157,21 +157,21 @@ impl KernelState {
             renamed: false,
             hops_changed: false,
             disrupted: BTreeSet::new(),
-            overtaken: BTreeSet::new(),
+            misordered: BTreeSet::new(),
             first: HashMap::new(),
-            first_leaving: HashMap::new(),
+            leaving_primaries: HashMap::new(),
             left_to_vmacs: HashSet::new(),
             duplicates: HashMap::new(),
             check_duplicates: false,
             retry_now: false,
             own_removals: HashMap::new(),
-            told: Vec::new(),
+            notices: Vec::new(),
             lost: Vec::new(),
             marks: false,
             inherited: None,
             unmarked_changed: false,
-            inherited_ways: HopInterfaces::new(),
-            ways_changed: false,
+            inherited_hops: HopInterfaces::new(),
+            chosen_changed: false,
         };
         for link in links {
             out.link_changed(link);
@@ -335,15 +335,15 @@ impl KernelState {
         if address.ip.is_ipv6() && !self.held.is_empty() && self.addresses.get(&address).is_none() {
             self.disrupted.insert(Disrupted::Subnets);
         }
-        let relieves_virtual = self.relieves_virtual(&address);
+        let replaces_virtual = self.replaces_virtual(&address);
         self.addresses.insert(address.clone());
-        if relieves_virtual {
+        if replaces_virtual {
             self.claim_virtual_addresses();
         }
         self.mark_seen(&address);
         self.note_order(&address);
         self.note_dad(&address);
-        self.let_the_parent_first(&address, now);
+        self.move_vmacs_behind_parent(&address, now);
     }
 
     /// A route was added: failed requests may succeed now.
@@ -362,25 +362,26 @@ impl KernelState {
     ///
     /// # Errors
     /// A netlink dump failed.
-    pub(crate) fn read_again(&mut self, now: Time) -> Result<(), KernelError> {
+    pub(crate) fn resync(&mut self, now: Time) -> Result<(), KernelError> {
         // Notifications of our own removals may have been lost.
         self.own_removals.clear();
         let links = self.kernel.links()?;
         let addresses = self.kernel.addresses()?;
-        let there: HashSet<u32> = links.iter().map(|link| link.index).collect();
-        let gone: Vec<u32> = self.links.keys().filter(|i| !there.contains(i)).copied().collect();
+        let existing: HashSet<u32> = links.iter().map(|link| link.index).collect();
+        let gone: Vec<u32> = self.links.keys().filter(|i| !existing.contains(i)).copied().collect();
         for index in gone {
             self.link_removed(index);
         }
         for link in links {
             self.link_changed(link);
         }
-        let there: HashSet<_> = addresses.iter().map(|a| (a.ifindex, a.ip, a.prefix_len)).collect();
+        let existing: HashSet<_> =
+            addresses.iter().map(|a| (a.ifindex, a.ip, a.prefix_len)).collect();
         // An IPv6 address that we have added is not known before its event, which may be among the lost ones.
         let held = self.slots.keys().flat_map(|&owner| self.held_addresses(owner));
-        let unheard = held.filter(|a| a.ip.is_ipv6() && self.addresses.get(a).is_none());
-        let lost: Vec<_> = (self.addresses.all().chain(unheard))
-            .filter(|a| !there.contains(&(a.ifindex, a.ip, a.prefix_len)))
+        let unconfirmed = held.filter(|a| a.ip.is_ipv6() && self.addresses.get(a).is_none());
+        let lost: Vec<_> = (self.addresses.all().chain(unconfirmed))
+            .filter(|a| !existing.contains(&(a.ifindex, a.ip, a.prefix_len)))
             .cloned()
             .collect();
         self.addresses = Addresses::default();
@@ -395,7 +396,7 @@ impl KernelState {
     }
 
     /// Events since the last call.
-    pub(crate) fn told(&mut self) -> Vec<KernelNotice> {
-        std::mem::take(&mut self.told)
+    pub(crate) fn take_notices(&mut self) -> Vec<KernelNotice> {
+        std::mem::take(&mut self.notices)
     }
 }

@@ -38,11 +38,11 @@ use self::clients::Clients;
 use self::connections::{Close, Worker};
 use self::forwarding::Tables;
 use self::host::View;
-use self::keeper::Keeper;
+use self::keeper::DrainRoutes;
 use self::resets::Resets;
 use self::thread::Thread;
 use crate::kernel::Owner;
-use crate::plan::Holding;
+use crate::plan::ObjectSet;
 use crate::role::Role;
 
 /// Receives the reply to a request.
@@ -57,8 +57,8 @@ pub(crate) struct Leaving {
     /// The last [`Output::Keep`], and whether the keeper has it.
     kept: (Kept, bool),
     /// It exists while there are offers, from shortly after the first.
-    keeper: Option<Keeper>,
-    awaits_keeper: bool,
+    routes: Option<DrainRoutes>,
+    awaits_routes: bool,
     resets: Resets,
     /// The closes without a result, and the ids of those that wait for the removal of addresses.
     closes: HashMap<u64, Close>,
@@ -72,7 +72,7 @@ pub(crate) struct Leaving {
 
 /// A result of a thread.
 enum Report {
-    Keeper(Result<Box<Keeper>, String>),
+    DrainRoutes(Result<Box<DrainRoutes>, String>),
     Inputs(Vec<Input<Client>>),
 }
 
@@ -85,8 +85,8 @@ impl Leaving {
             core: Handover::new(RandomState::new().hash_one(std::process::id())),
             clients: Clients::default(),
             kept: (Kept::default(), true),
-            keeper: None,
-            awaits_keeper: false,
+            routes: None,
+            awaits_routes: false,
             resets: Resets::default(),
             closes: HashMap::new(),
             deferred: Vec::new(),
@@ -156,13 +156,13 @@ impl Role {
 
     fn receive_report(&mut self, report: Report) {
         match report {
-            Report::Keeper(Ok(keeper)) => {
-                (self.leaving.keeper, self.leaving.awaits_keeper) = (Some(*keeper), false);
+            Report::DrainRoutes(Ok(routes)) => {
+                (self.leaving.routes, self.leaving.awaits_routes) = (Some(*routes), false);
                 self.leaving.kept.1 = false;
             }
-            Report::Keeper(Err(reason)) => {
+            Report::DrainRoutes(Err(reason)) => {
                 self.feed_handover([Input::Interrupt(reason)]);
-                self.leaving.awaits_keeper = false;
+                self.leaving.awaits_routes = false;
             }
             Report::Inputs(inputs) => {
                 for input in &inputs {
@@ -186,9 +186,9 @@ impl Role {
                 self.feed_handover([Input::Message { message, client: (client, String::new()) }]);
             }
             Relay::Report { node, sequence, result } => {
-                let Leaving { keeper, kept: (kept, _), .. } = &mut self.leaving;
-                let proofs = keeper.as_mut().zip(result.as_ref().ok());
-                let proofs = proofs.map(|(keeper, it)| keeper.proofs(&kept.offered, it.token));
+                let Leaving { routes, kept: (kept, _), .. } = &mut self.leaving;
+                let proofs = routes.as_mut().zip(result.as_ref().ok());
+                let proofs = proofs.map(|(routes, it)| routes.proofs(&kept.offered, it.token));
                 let proofs = proofs.unwrap_or_default();
                 self.feed_handover([Input::Response { node, sequence, result, proofs }]);
                 let _ = client.try_send(Reply::Done(String::new()));
@@ -277,7 +277,7 @@ impl Role {
     pub(crate) fn report_drains(&self, instances: &mut [Instance]) {
         let (core, now) = (&self.leaving.core, self.now().mono);
         for instance in instances {
-            let Some(&place) = self.plan.places.get(&instance.name) else { continue };
+            let Some(&place) = self.plan.indexes.get(&instance.name) else { continue };
             let Some(&router) = self.routers.ids.get(place) else { continue };
             instance.drain = core.drain(router, now);
             instance.last_drain = core.outcome(router).cloned();
@@ -289,18 +289,18 @@ impl Role {
     }
 
     /// What the kernel has for a router while it is MASTER.
-    pub(crate) fn holding_of(&self, router: RouterId) -> Option<Holding> {
-        let mut holding = self.routers.plan(&self.plan, router)?.holding.clone();
+    pub(crate) fn objects_of(&self, router: RouterId) -> Option<ObjectSet> {
+        let mut objects = self.routers.plan(&self.plan, router)?.objects.clone();
         // With IPv6 the kernel would otherwise choose a virtual IP as the source of any program's new connections.
         if self.leaving.kept.0.deprecated.contains(&router) {
             let leaving =
                 HashSet::<_>::from_iter(self.kernel.leaving_addresses(Owner::Router(router)));
-            let addresses = holding.addresses.iter_mut().map(|it| &mut it.kernel);
+            let addresses = objects.addresses.iter_mut().map(|it| &mut it.kernel);
             for address in addresses.filter(|it| it.ip.is_ipv6() && leaving.contains(&it.ip)) {
                 address.preferred_lft = 0;
             }
         }
-        Some(holding)
+        Some(objects)
     }
 
     fn leaving_and_host(&mut self) -> (&mut Leaving, View<'_>) {
@@ -372,7 +372,7 @@ impl Role {
                 let silent =
                     vmacs.filter(|_| is_followed).filter_map(|it| self.kernel.index_of(&it));
                 let plan = self.routers.plan(&self.plan, router);
-                let has_rules = plan.is_some_and(|it| !it.holding.rules.is_empty());
+                let has_rules = plan.is_some_and(|it| !it.objects.rules.is_empty());
                 self.leaving.resets.add(addresses, silent.collect(), has_rules);
             }
             Output::Remove(router) => {
@@ -439,8 +439,8 @@ impl Role {
         let (before, _) = std::mem::replace(&mut self.leaving.kept, (kept.clone(), false));
         let [old, new] = [&before, &kept].map(|it| HashSet::<_>::from_iter(&it.deprecated));
         for &&router in old.symmetric_difference(&new) {
-            if let Some(holding) = self.holding_of(router) {
-                self.kernel.define(Owner::Router(router), holding);
+            if let Some(objects) = self.objects_of(router) {
+                self.kernel.define(Owner::Router(router), objects);
             }
         }
         // The kernel would reset the successor's connections.
@@ -452,31 +452,32 @@ impl Role {
             self.sync_firewall();
         }
         let leaving = &mut self.leaving;
-        if !kept.offered.is_empty() && leaving.keeper.is_none() && !leaving.awaits_keeper {
-            leaving.awaits_keeper = true;
+        if !kept.offered.is_empty() && leaving.routes.is_none() && !leaving.awaits_routes {
+            leaving.awaits_routes = true;
             let resumed = kept.drained.iter().map(|it| it.ip).collect();
-            let create =
-                move |_: &mut Worker| Some(Report::Keeper(Keeper::create(&resumed).map(Box::new)));
+            let create = move |_: &mut Worker| {
+                Some(Report::DrainRoutes(DrainRoutes::create(&resumed).map(Box::new)))
+            };
             if let Err(reason) = leaving.connections.run(create) {
-                self.receive_report(Report::Keeper(Err(reason)));
+                self.receive_report(Report::DrainRoutes(Err(reason)));
             }
         }
         self.apply_kept();
     }
 
     fn apply_kept(&mut self) {
-        let Leaving { kept: (kept, is_applied), keeper, connections, .. } = &mut self.leaving;
-        let Some(it) = keeper.as_mut().filter(|_| !*is_applied) else { return };
+        let Leaving { kept: (kept, is_applied), routes, connections, .. } = &mut self.leaving;
+        let Some(it) = routes.as_mut().filter(|_| !*is_applied) else { return };
         // Addresses that have returned must be on their interfaces before their routes go.
         if self.kernel.has_work() && it.only_releases(&kept.drained) {
             return;
         }
         *is_applied = true;
         let result = it.keep(kept, &mut self.kernel);
-        if let Some(keeper) = keeper.take_if(|_| kept.offered.is_empty() || result.is_err()) {
+        if let Some(routes) = routes.take_if(|_| kept.offered.is_empty() || result.is_err()) {
             // Without a thread it is dropped here.
             let _ = connections.run(move |_| {
-                drop(keeper);
+                drop(routes);
                 None
             });
         }

@@ -9,7 +9,7 @@ use vrrp::{RouterId, Time};
 use crate::firewall::Firewall;
 use crate::kernel::{KernelState, Owner};
 use crate::load;
-use crate::plan::Holding;
+use crate::plan::ObjectSet;
 use crate::store::Store;
 use crate::sync_daemon::open_ipvs;
 use crate::vmac::Devices;
@@ -33,19 +33,19 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     let mut devices = Devices::default();
     devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
     devices.replaced_filter = store.kept().replaced_filter;
-    devices.settle(&mut model, &mut kernel);
+    devices.prepare(&mut model, &mut kernel);
     if keep_addresses {
         devices.abandon();
     } else {
         kernel.note_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
-        kernel.define(Owner::Static, Holding::statics(&model));
+        kernel.define(Owner::Static, ObjectSet::statics(&model));
         for (instance, id) in model.vrrp.iter().zip(0..) {
             let owner = Owner::Router(RouterId(id));
-            kernel.define(owner, Holding::of(instance));
+            kernel.define(owner, ObjectSet::of(instance));
             kernel.sweep(owner);
         }
     }
-    for index in kernel.overtaken() {
+    for index in kernel.take_misordered() {
         if let Some(link) = kernel.link_at(index) {
             devices.promote_secondaries(&link.name);
         }

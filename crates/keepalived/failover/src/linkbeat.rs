@@ -17,15 +17,15 @@ use crate::role::Role;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Interfaces, and the method for polling their drivers.
-type Asked = BTreeMap<String, Option<Method>>;
+type Polled = BTreeMap<String, Option<Method>>;
 
 /// Interfaces whose link state has changed since the last poll, with the new state.
-type News = Vec<(String, bool)>;
+type Changes = Vec<(String, bool)>;
 
 /// The link states that drivers report.
 #[derive(Debug, Default)]
 pub(crate) struct Linkbeat {
-    asked: Asked,
+    polled: Polled,
     thread: Option<Thread>,
     without_link: HashSet<String>,
 }
@@ -34,20 +34,20 @@ pub(crate) struct Linkbeat {
 #[derive(Debug)]
 struct Thread {
     /// Sends the interfaces to poll.
-    lists: Sender<Asked>,
-    told: queue::Receiver<News>,
+    lists: Sender<Polled>,
+    reports: queue::Receiver<Changes>,
 }
 
 /// The interfaces that a configuration wants polled.
-fn asked(model: &Model) -> Asked {
-    let mut asked = Asked::new();
+fn polled(model: &Model) -> Polled {
+    let mut polled = Polled::new();
     if model.global.linkbeat_polling {
-        asked.extend(model.interfaces().into_iter().map(|name| (name.to_owned(), None)));
+        polled.extend(model.interfaces().into_iter().map(|name| (name.to_owned(), None)));
     }
     let own =
         model.vrrp.iter().filter(|it| it.linkbeat_polling).filter_map(|it| it.interface.as_ref());
-    asked.extend(own.map(|name| (name.text.clone(), None)));
-    asked.extend(model.global.linkbeat.iter().map(|it| {
+    polled.extend(own.map(|name| (name.text.clone(), None)));
+    polled.extend(model.global.linkbeat.iter().map(|it| {
         let method = it.method.map(|method| match method {
             LinkbeatMethod::Mii => Method::Mii,
             LinkbeatMethod::Ethtool => Method::Ethtool,
@@ -55,42 +55,42 @@ fn asked(model: &Model) -> Asked {
         });
         (it.interface.text.clone(), method)
     }));
-    asked
+    polled
 }
 
 /// The thread's loop: reports interfaces that lose or regain their link.
-fn ask(
-    lists: &Receiver<Asked>,
+fn poll(
+    lists: &Receiver<Polled>,
     mut without_link: HashSet<String>,
     period: Duration,
     has_link: impl Fn(&str, Option<Method>) -> io::Result<bool>,
-    tell: impl Fn(News),
+    report: impl Fn(Changes),
 ) {
-    let mut asked = Asked::new();
+    let mut polled = Polled::new();
     loop {
         match lists.recv_timeout(period) {
             Ok(list) => {
                 without_link.retain(|name| list.contains_key(name));
-                asked = list;
+                polled = list;
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let mut news = News::new();
-        for (name, method) in &asked {
+        let mut changes = Changes::new();
+        for (name, method) in &polled {
             // Netlink reports missing interfaces.
             let is_linked = has_link(name, *method).unwrap_or(true);
-            let is_news = if is_linked {
+            let has_changed = if is_linked {
                 without_link.remove(name)
             } else {
                 without_link.insert(name.clone())
             };
-            if is_news {
-                news.push((name.clone(), is_linked));
+            if has_changed {
+                changes.push((name.clone(), is_linked));
             }
         }
-        if !news.is_empty() {
-            tell(news);
+        if !changes.is_empty() {
+            report(changes);
         }
     }
 }
@@ -98,8 +98,8 @@ fn ask(
 impl Linkbeat {
     /// An interface that was down in an earlier process counts as down until its driver reports a link: the kernel may
     /// have shown it as running all the time.
-    pub(crate) fn recall(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
-        let without_link = asked(model).into_keys().filter(|name| was_down(name)).collect();
+    pub(crate) fn resume(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
+        let without_link = polled(model).into_keys().filter(|name| was_down(name)).collect();
         Self { without_link, ..Self::default() }
     }
 
@@ -112,33 +112,33 @@ impl Linkbeat {
 impl Role {
     /// Has the drivers asked that the configuration names.
     pub(crate) fn ask_for_links(&mut self) {
-        let asked = asked(&self.model);
-        if asked == self.linkbeat.asked {
+        let polled = polled(&self.model);
+        if polled == self.linkbeat.polled {
             return;
         }
-        self.linkbeat.asked.clone_from(&asked);
-        self.linkbeat.without_link.retain(|name| asked.contains_key(name));
-        if asked.is_empty() {
+        self.linkbeat.polled.clone_from(&polled);
+        self.linkbeat.without_link.retain(|name| polled.contains_key(name));
+        if polled.is_empty() {
             self.linkbeat.thread = None;
             return;
         }
         if let Some(thread) = &self.linkbeat.thread {
-            let _ = thread.lists.send(asked);
+            let _ = thread.lists.send(polled);
             return;
         }
         let (lists, list) = channel();
-        let (news, told) = queue::channel();
+        let (changes, reports) = queue::channel();
         let waker = self.events.waker();
-        let tell = move |round| {
-            let _ = news.send(round);
+        let report = move |round| {
+            let _ = changes.send(round);
             waker.wake();
         };
         let without_link = self.linkbeat.without_link.clone();
-        let work = move || ask(&list, without_link, PERIOD, has_link, tell);
+        let work = move || poll(&list, without_link, PERIOD, has_link, report);
         match std::thread::Builder::new().name("linkbeat".into()).spawn(work) {
             Ok(_) => {
-                let _ = lists.send(asked);
-                self.linkbeat.thread = Some(Thread { lists, told });
+                let _ = lists.send(polled);
+                self.linkbeat.thread = Some(Thread { lists, reports });
             }
             Err(error) => {
                 log::error!("cannot poll drivers for the link state: {error}");
@@ -150,10 +150,10 @@ impl Role {
     /// Takes what the drivers have said.
     pub(crate) fn links_were_told(&mut self) {
         let Some(thread) = &self.linkbeat.thread else { return };
-        for news in thread.told.try_iter().collect::<Vec<_>>() {
+        for changes in thread.reports.try_iter().collect::<Vec<_>>() {
             let mut names = Vec::new();
-            for (name, is_linked) in news {
-                if !self.linkbeat.asked.contains_key(&name) {
+            for (name, is_linked) in changes {
+                if !self.linkbeat.polled.contains_key(&name) {
                     continue;
                 }
                 if is_linked {
@@ -185,62 +185,62 @@ mod tests {
         lower(&loaded.tree, &BuiltinNames).model
     }
 
-    fn asked_by(global: &str, instance: &str) -> Vec<(String, Option<Method>)> {
-        asked(&model(global, instance)).into_iter().collect()
+    fn polled_by(global: &str, instance: &str) -> Vec<(String, Option<Method>)> {
+        polled(&model(global, instance)).into_iter().collect()
     }
 
     #[test]
-    fn drivers_are_asked_where_the_configuration_says_so() {
+    fn configuration_selects_the_polled_interfaces() {
         let any = |names: &[&str]| -> Vec<_> {
             names.iter().map(|name| ((*name).to_owned(), None)).collect()
         };
-        assert_eq!(asked_by("", ""), []);
-        assert_eq!(asked_by("", " linkbeat_use_polling"), any(&["eth0"]));
-        assert_eq!(asked_by("linkbeat_use_polling", ""), any(&["eth0", "eth1"]));
+        assert_eq!(polled_by("", ""), []);
+        assert_eq!(polled_by("", " linkbeat_use_polling"), any(&["eth0"]));
+        assert_eq!(polled_by("linkbeat_use_polling", ""), any(&["eth0", "eth1"]));
         let list = "linkbeat_interfaces {\n eth1 ETHTOOL\n eth2 IOCTL\n eth3\n}";
         let methods = [Some(Method::Ethtool), Some(Method::Flags), None];
         let expected: Vec<_> =
             ["eth1", "eth2", "eth3"].map(str::to_owned).into_iter().zip(methods).collect();
-        assert_eq!(asked_by(list, ""), expected);
+        assert_eq!(polled_by(list, ""), expected);
     }
 
     #[test]
-    fn a_link_that_was_down_before_an_upgrade_is_lost_until_its_driver_has_it() {
+    fn link_that_was_down_before_an_upgrade_stays_down_until_polled() {
         let model = model("", " linkbeat_use_polling");
-        let recalled = Linkbeat::recall(&model, |_| true);
-        assert!(recalled.is_lost("eth0"));
-        assert!(!recalled.is_lost("eth1"), "eth1 is not polled");
+        let resumed = Linkbeat::resume(&model, |_| true);
+        assert!(resumed.is_lost("eth0"));
+        assert!(!resumed.is_lost("eth1"), "eth1 is not polled");
         let (lists, list) = channel();
-        lists.send(asked(&model)).unwrap();
+        lists.send(polled(&model)).unwrap();
         drop(lists);
-        let told = Mutex::new(Vec::new());
-        let tell = |news: News| told.lock().unwrap().extend(news);
-        ask(&list, recalled.without_link, PERIOD, |_, _| Ok(true), tell);
-        assert_eq!(*told.lock().unwrap(), [("eth0".to_owned(), true)]);
+        let reports = Mutex::new(Vec::new());
+        let report = |changes: Changes| reports.lock().unwrap().extend(changes);
+        poll(&list, resumed.without_link, PERIOD, |_, _| Ok(true), report);
+        assert_eq!(*reports.lock().unwrap(), [("eth0".to_owned(), true)]);
     }
 
     #[test]
-    fn changes_are_told_once() {
+    fn changes_are_reported_once() {
         // The successive results for eth0; eth1 does not exist.
-        let answers = Mutex::new(vec![true, true, false, false, true].into_iter());
+        let results = Mutex::new(vec![true, true, false, false, true].into_iter());
         let (lists, list) = channel();
-        lists.send(Asked::from([("eth0".to_owned(), None), ("eth1".to_owned(), None)])).unwrap();
+        lists.send(Polled::from([("eth0".to_owned(), None), ("eth1".to_owned(), None)])).unwrap();
         let lists = Mutex::new(Some(lists));
-        let told = Mutex::new(Vec::new());
+        let reports = Mutex::new(Vec::new());
         let has_link = |name: &str, _| {
             if name == "eth1" {
                 return Err(io::ErrorKind::NotFound.into());
             }
-            let answer = answers.lock().unwrap().next();
-            if answer.is_none() {
+            let result = results.lock().unwrap().next();
+            if result.is_none() {
                 // Stop the thread.
                 lists.lock().unwrap().take();
             }
-            Ok(answer.unwrap_or(true))
+            Ok(result.unwrap_or(true))
         };
-        let tell = |news: News| told.lock().unwrap().extend(news);
-        ask(&list, HashSet::new(), Duration::from_millis(1), has_link, tell);
+        let report = |changes: Changes| reports.lock().unwrap().extend(changes);
+        poll(&list, HashSet::new(), Duration::from_millis(1), has_link, report);
         let expected = [("eth0".to_owned(), false), ("eth0".to_owned(), true)];
-        assert_eq!(*told.lock().unwrap(), expected);
+        assert_eq!(*reports.lock().unwrap(), expected);
     }
 }

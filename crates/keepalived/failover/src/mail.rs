@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_asks_for_mail_gets_it_and_no_priorities() {
+    fn only_state_changes_with_smtp_alert_are_mailed() {
         let (a, b) = (instance("A", 1, "smtp_alert"), instance("B", 2, ""));
         let alerts = Alerts::of(&model(&format!("}}\n{a}{b}")));
         let mail = alerts.alert(&entered("A", NotifyKind::Master)).unwrap();
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn no_email_faults_is_about_faults() {
+    fn no_email_faults_suppresses_only_faults() {
         let a = instance("A", 1, "smtp_alert");
         let alerts = Alerts::of(&model(&format!("no_email_faults\n}}\n{a}")));
         assert!(alerts.alert(&entered("A", NotifyKind::Fault)).is_none());
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_reload_removes_has_its_last_word() {
+    fn removed_instance_sends_a_last_alert() {
         let (a, b) = (instance("A", 1, "smtp_alert"), instance("B", 2, "smtp_alert"));
         let old = Alerts::of(&model(&format!("}}\n{a}{b}")));
         // A is removed, and B loses `smtp_alert`.

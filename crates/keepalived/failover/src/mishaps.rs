@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_turn_is_a_standstill_unless_it_was_work() {
+    fn long_turn_is_a_stall_unless_it_used_cpu_time() {
         let ms = Duration::from_millis;
         let mut watch = Stopwatch::default();
         let mut turn = |[from, to]: [u64; 2], [before, after]: [u64; 2]| {

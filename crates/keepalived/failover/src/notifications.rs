@@ -49,7 +49,7 @@ impl Notifications {
         let name = &notify.name;
         let (subject, scripts) = match notify.subject {
             vrrp::Subject::Instance => {
-                let router = plan.places.get(name).and_then(|&place| plan.routers.get(place));
+                let router = plan.indexes.get(name).and_then(|&place| plan.routers.get(place));
                 (Subject::Instance(name.clone()), router.map(|router| &router.scripts))
             }
             vrrp::Subject::Group => {
@@ -89,7 +89,7 @@ impl Role {
     pub(crate) fn redefine_scripts(&self, old: &Routers, names: &[String], now: Now) {
         let snapshot = self.engine.snapshot(now);
         let instances = snapshot.routers.into_iter().filter_map(|it| {
-            let before = Subject::Instance(names.get(old.place(it.id)?)?.clone());
+            let before = Subject::Instance(names.get(old.index(it.id)?)?.clone());
             Some((before, vrrp::Subject::Instance, it.name, it.state, it.effective_priority))
         });
         let groups = (snapshot.groups.into_iter()).map(|it| {
@@ -160,7 +160,7 @@ impl Role {
     /// With an address the kernel removes the routes that need it, also those that `notify_master` has added. The
     /// address is put back without a transition, so scripts must hear MASTER once more.
     pub(crate) fn follow_lost_addresses(&mut self) {
-        for (owner, ip) in self.kernel.lost_addresses() {
+        for (owner, ip) in self.kernel.take_lost_addresses() {
             if let Owner::Router(router) = owner {
                 let settled = self.now().mono + SETTLED;
                 let (at, lost) =
@@ -186,7 +186,7 @@ impl Role {
         let settled = self.now().mono + SETTLED;
         let is_lost = |ip: &_| self.store.kept().lost.contains(ip) || !self.kernel.has_address(*ip);
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            let tracked = plan.holding.addresses.iter().filter(|it| !it.no_track);
+            let tracked = plan.objects.addresses.iter().filter(|it| !it.no_track);
             let lost: HashSet<_> = tracked.map(Address::ip).filter(is_lost).collect();
             if self.engine.holds(router) && !lost.is_empty() {
                 self.timers.lost.insert(router, (settled, lost));
@@ -205,7 +205,7 @@ impl Role {
             }
             // A reload may have removed some, and one on a dead link must not hold up the others.
             let Some(plan) = self.routers.plan(&self.plan, router) else { continue };
-            let wanted = plan.holding.addresses.iter().filter(|it| lost.contains(&it.ip()));
+            let wanted = plan.objects.addresses.iter().filter(|it| lost.contains(&it.ip()));
             let (back, awaited): (Vec<_>, Vec<_>) = wanted.partition(|it| self.is_usable(it));
             if !back.is_empty() {
                 ready.push(router);

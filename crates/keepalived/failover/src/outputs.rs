@@ -91,14 +91,14 @@ impl Role {
         if !taken.is_empty() || !withdrawn.is_empty() {
             let withdraw =
                 |router| Input::Withdraw { router, is_followed: followed.contains(&router) };
-            let holding = (!taken.is_empty()).then_some(Input::Holding);
-            self.feed_handover(holding.into_iter().chain(withdrawn.into_iter().map(withdraw)));
+            let objects = (!taken.is_empty()).then_some(Input::Holding);
+            self.feed_handover(objects.into_iter().chain(withdrawn.into_iter().map(withdraw)));
         }
         for _ in 0..=taken.len() / TAKEOVERS_PER_BATCH {
             self.flush_kernel();
         }
         self.transmit(&later);
-        self.devices.hear_announcements(|router| self.engine.is_yielding(router));
+        self.devices.accept_garp(|router| self.engine.is_yielding(router));
         let mut forwarding = Forwarding::default();
         for &(router, what, repeat) in &announcements {
             self.announce(router, what, repeat, &mut forwarding);
@@ -184,12 +184,12 @@ impl Role {
             return;
         }
         let Some(plan) = self.routers.plan(&self.plan, router) else { return };
-        let excluded = plan.holding.addresses.len() - plan.holding.advertised;
+        let excluded = plan.objects.addresses.len() - plan.objects.advertised;
         for (count, what) in [
-            (plan.holding.advertised, "VIPs."),
+            (plan.objects.advertised, "VIPs."),
             (excluded, "E-VIPs."),
-            (plan.holding.routes.len(), "Virtual Routes"),
-            (plan.holding.rules.len(), "Virtual Rules"),
+            (plan.objects.routes.len(), "Virtual Routes"),
+            (plan.objects.rules.len(), "Virtual Rules"),
         ] {
             if count > 0 {
                 log::info!("({}) {doing} {what}", plan.name);
@@ -218,7 +218,7 @@ impl Role {
             return;
         }
         for transmit in transmits.iter().filter(|it| self.engine.is_yielding(it.router)) {
-            self.devices.ignore_announcements(transmit.router, &self.kernel);
+            self.devices.ignore_garp(transmit.router, &self.kernel);
         }
         let (routers, plan) = (&self.routers, &self.plan);
         let own_device = |id| routers.plan(plan, id).and_then(|router| router.transmit.as_deref());
@@ -275,11 +275,11 @@ impl Role {
         let kernel = &self.kernel;
         let is_concerned = |device: &str| {
             let Some(link) = kernel.link(device) else { return false };
-            announce::speakers(link, kernel).any(|it| it.name == interface)
+            announce::arp_links(link, kernel).any(|it| it.name == interface)
         };
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
             if self.engine.holds(router)
-                && plan.holding.addresses.iter().any(|it| it.device().is_some_and(is_concerned))
+                && plan.objects.addresses.iter().any(|it| it.device().is_some_and(is_concerned))
                 && let Some(config) = self.engine.config(router)
             {
                 let wait = config.advert_interval * u32::from(config.down_timer_adverts);
@@ -318,7 +318,7 @@ impl Role {
         // Addresses with `no_accept` are closed before they come, and opened when they are gone.
         self.follow_addresses();
         if self.kernel.has_work() {
-            self.let_the_machine_first();
+            self.move_behind_host_address();
             let now = self.now().mono;
             match self.kernel.has_long_work() {
                 true => self.keeping_sessions(|role| role.kernel.flush(now)),
@@ -326,7 +326,7 @@ impl Role {
             }
             self.follow_addresses();
         }
-        if let Some(unmarked) = self.kernel.unmarked() {
+        if let Some(unmarked) = self.kernel.take_unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }
         self.keep_ways();
@@ -334,7 +334,7 @@ impl Role {
     }
 
     fn follow_addresses(&mut self) {
-        if self.kernel.addresses_moved() && self.firewall.closes() {
+        if self.kernel.take_blocked_changed() && self.firewall.blocks_addresses() {
             self.sync_firewall();
         }
     }

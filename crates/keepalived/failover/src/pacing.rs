@@ -32,7 +32,7 @@ pub(crate) struct Frame {
 
 /// The intervals between frames of an interface or a group of interfaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gaps {
+pub(crate) struct Intervals {
     /// Between gratuitous ARPs; zero: none.
     pub(crate) garp: Duration,
     /// Between unsolicited neighbour advertisements; zero: none.
@@ -51,7 +51,7 @@ pub(crate) enum Lane {
 /// The frames of one kind on one lane. Addresses take turns, so that none waits for the repetitions of others.
 #[derive(Debug, Default)]
 struct Queue {
-    gap: Duration,
+    interval: Duration,
     turns: VecDeque<(u32, IpAddr)>,
     /// For each key in `turns`: its frame, and the remaining repetitions.
     waiting: HashMap<(u32, IpAddr), (Frame, u32)>,
@@ -67,10 +67,10 @@ pub(crate) struct Pacer {
 }
 
 /// Maximum number of pending repetitions of a frame.
-const MOST_REPETITIONS: u32 = 1000;
+const MAX_REPETITIONS: u32 = 1000;
 
 /// Maximum number of frames per call, so that timers are not delayed.
-pub(crate) const MOST_AT_ONCE: usize = 1024;
+pub(crate) const MAX_BATCH: usize = 1024;
 
 /// Time for the full queue of an interface to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -79,24 +79,31 @@ const RETRIES: u8 = 20;
 
 impl Pacer {
     /// Queues a frame to be sent `repeat` times, and sets the queue's interval.
-    pub(crate) fn push(&mut self, lane: Lane, gaps: Gaps, kind: Kind, frame: Frame, repeat: u32) {
+    pub(crate) fn push(
+        &mut self,
+        lane: Lane,
+        intervals: Intervals,
+        kind: Kind,
+        frame: Frame,
+        repeat: u32,
+    ) {
         if repeat == 0 {
             return;
         }
         let queue = self.queues.entry((lane, kind)).or_default();
-        queue.gap = match kind {
-            Kind::Garp => gaps.garp,
-            Kind::Na => gaps.na,
+        queue.interval = match kind {
+            Kind::Garp => intervals.garp,
+            Kind::Na => intervals.na,
         };
         // Retries would not keep the gap.
-        let frame = Frame { retries: if queue.gap.is_zero() { RETRIES } else { 0 }, ..frame };
+        let frame = Frame { retries: if queue.interval.is_zero() { RETRIES } else { 0 }, ..frame };
         let key = (frame.ifindex, frame.address);
         // The hardware address may have changed.
         if let Some((older, _)) = self.refused.waiting.get_mut(&key) {
             older.clone_from(&frame);
         }
         let left = match queue.waiting.get(&key) {
-            Some((_, left)) if queue.gap.is_zero() => repeat.saturating_add(*left),
+            Some((_, left)) if queue.interval.is_zero() => repeat.saturating_add(*left),
             // Requests may arrive faster than the rate limit allows, and must not accumulate.
             Some((_, left)) => repeat.max(*left),
             None => {
@@ -104,7 +111,7 @@ impl Pacer {
                 repeat
             }
         };
-        queue.waiting.insert(key, (frame, left.min(MOST_REPETITIONS)));
+        queue.waiting.insert(key, (frame, left.min(MAX_REPETITIONS)));
     }
 
     /// Queues a retry of a frame that the kernel had no room for: one, however many repetitions were refused.
@@ -120,23 +127,23 @@ impl Pacer {
     }
 
     /// Drops the queued frames that match, because their address was removed.
-    pub(crate) fn retract(&mut self, mut wrong: impl FnMut(&Frame) -> bool) {
+    pub(crate) fn retract(&mut self, mut is_outdated: impl FnMut(&Frame) -> bool) {
         for Queue { turns, waiting, .. } in self.queues.values_mut().chain([&mut self.refused]) {
-            waiting.retain(|_, (frame, _)| !wrong(frame));
+            waiting.retain(|_, (frame, _)| !is_outdated(frame));
             turns.retain(|key| waiting.contains_key(key));
         }
     }
 
-    /// Moves due frames to `out`, in order, at most [`MOST_AT_ONCE`].
+    /// Moves due frames to `out`, in order, at most [`MAX_BATCH`].
     pub(crate) fn take_due(&mut self, now: Time, out: &mut Vec<Frame>) {
         for queue in self.queues.values_mut().chain([&mut self.refused]) {
-            while out.len() < MOST_AT_ONCE
+            while out.len() < MAX_BATCH
                 && queue.next <= now
                 && let Some(key) = queue.turns.pop_front()
                 && let Some((frame, left)) = queue.waiting.remove(&key)
             {
-                if !queue.gap.is_zero() {
-                    queue.next = now + queue.gap;
+                if !queue.interval.is_zero() {
+                    queue.next = now + queue.interval;
                 }
                 if left > 1 {
                     queue.turns.push_back(key);
@@ -169,14 +176,14 @@ mod tests {
         out.iter().map(|f| f.bytes[0]).collect()
     }
 
-    const EVERY_10_MS: Gaps =
-        Gaps { garp: Duration::from_millis(10), na: Duration::from_millis(10) };
+    const EVERY_10_MS: Intervals =
+        Intervals { garp: Duration::from_millis(10), na: Duration::from_millis(10) };
 
     #[test]
-    fn without_a_gap_everything_leaves_at_once_in_order() {
+    fn without_an_interval_frames_are_sent_immediately_in_order() {
         let mut pacer = Pacer::default();
         for mark in 0..5 {
-            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, frame(1, mark), 1);
+            pacer.push(Lane::Interface(1), Intervals::default(), Kind::Garp, frame(1, mark), 1);
         }
         assert_eq!(pacer.poll_timeout(), Some(Time::ZERO));
         assert_eq!(due(&mut pacer, 0), [0, 1, 2, 3, 4]);
@@ -184,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_holds_frames_back_and_is_remembered_when_the_queue_is_empty() {
+    fn interval_delays_frames_even_after_the_queue_was_empty() {
         let mut pacer = Pacer::default();
         for mark in 0..2 {
             pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, mark), 1);
@@ -199,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_shares_one_pace_and_others_do_not_wait_for_it() {
+    fn group_shares_one_rate_limit_that_spares_other_interfaces() {
         let mut pacer = Pacer::default();
         pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(1, 1), 1);
         pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(2, 2), 1);
@@ -211,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn no_address_waits_for_repetitions_of_others_and_none_pile_up() {
+    fn repetitions_are_interleaved_and_do_not_accumulate() {
         let mut pacer = Pacer::default();
         for mark in [1, 1, 1, 2] {
             pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, mark), 2);
@@ -231,36 +238,36 @@ mod tests {
     }
 
     #[test]
-    fn refused_frames_leave_later_unless_they_are_outdated() {
+    fn refused_frames_are_retried_unless_outdated() {
         let mut pacer = Pacer::default();
         for mark in 0..3 {
-            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, frame(1, mark), 5);
+            pacer.push(Lane::Interface(1), Intervals::default(), Kind::Garp, frame(1, mark), 5);
         }
         assert_eq!(refuse(&mut pacer, 0), 15);
         assert_eq!(pacer.poll_timeout(), Some(Time::from_millis(50)));
         pacer.retract(|frame| frame.bytes[0] == 1);
         let newer = Frame { bytes: Rc::new([9]), ..frame(1, 2) };
-        pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, newer, 1);
+        pacer.push(Lane::Interface(1), Intervals::default(), Kind::Garp, newer, 1);
         assert_eq!(due(&mut pacer, 49), [9]);
         assert_eq!(due(&mut pacer, 50), [0, 9]);
         assert_eq!(pacer.poll_timeout(), None);
     }
 
     #[test]
-    fn retries_end_and_break_no_gap() {
-        for (gaps, retries) in [(Gaps::default(), RETRIES), (EVERY_10_MS, 0)] {
+    fn retries_are_limited_and_respect_the_interval() {
+        for (intervals, retries) in [(Intervals::default(), RETRIES), (EVERY_10_MS, 0)] {
             let mut pacer = Pacer::default();
-            pacer.push(Lane::Interface(1), gaps, Kind::Garp, frame(1, 1), 1);
+            pacer.push(Lane::Interface(1), intervals, Kind::Garp, frame(1, 1), 1);
             let tries: usize = (0..100).map(|turn| refuse(&mut pacer, turn * 50)).sum();
             assert_eq!(tries, 1 + usize::from(retries));
         }
     }
 
     #[test]
-    fn retracted_frames_never_leave() {
+    fn retracted_frames_are_not_sent() {
         let mut pacer = Pacer::default();
         for mark in 0..3 {
-            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Na, frame(1, mark), 1);
+            pacer.push(Lane::Interface(1), Intervals::default(), Kind::Na, frame(1, mark), 1);
         }
         pacer.retract(|frame| frame.bytes[0] == 1);
         assert_eq!(due(&mut pacer, 0), [0, 2]);

@@ -17,7 +17,7 @@ use vrrp::{Auth, Family, GroupConfig, Interface, RouterConfig, Track, TrackKind}
 
 use crate::anycast;
 use crate::ids::Ids;
-use crate::pacing::{Gaps, Lane};
+use crate::pacing::{Intervals, Lane};
 use crate::scripts::{Scripts, worker_config};
 
 /// The settings of all parts of the role.
@@ -27,14 +27,14 @@ pub(crate) struct Plan {
     /// For each virtual router, in the engine's order.
     pub(crate) routers: Vec<RouterPlan>,
     /// The index in `routers` of the first one with each name.
-    pub(crate) places: HashMap<String, usize>,
+    pub(crate) indexes: HashMap<String, usize>,
     /// The source addresses that routers are configured with.
     pub(crate) sources: HashSet<IpAddr>,
     pub(crate) groups: Vec<GroupPlan>,
     /// For each `announce_instance`.
     pub(crate) announcements: Vec<anycast::Settings>,
     /// Addresses, routes and rules held from start to stop.
-    pub(crate) statics: Holding,
+    pub(crate) statics: ObjectSet,
     pub(crate) worker: WorkerConfig,
     /// The tracked scripts that the worker does not get, and why they cannot be run.
     pub(crate) unrunnable: Vec<(String, &'static str)>,
@@ -44,16 +44,16 @@ pub(crate) struct Plan {
     /// How long a state change of an interface must last: down, up.
     pub(crate) delays: HashMap<String, (Duration, Duration)>,
     /// Default intervals between announcements.
-    pub(crate) gaps: Gaps,
+    pub(crate) intervals: Intervals,
     /// Rate limits of interfaces.
-    pub(crate) lanes: HashMap<String, (Lane, Gaps)>,
+    pub(crate) lanes: HashMap<String, (Lane, Intervals)>,
     /// Settings that could not be applied as written: one line each.
     pub(crate) notices: Vec<String>,
 }
 
 /// Addresses, routes and rules that are added and removed together.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Holding {
+pub(crate) struct ObjectSet {
     /// Addresses, advertised ones first.
     pub(crate) addresses: Vec<Address>,
     pub(crate) advertised: usize,
@@ -64,12 +64,12 @@ pub(crate) struct Holding {
     /// The instance has priority 255.
     pub(crate) is_owner: bool,
     /// Traffic to the addresses is dropped while they are held (`no_accept`).
-    pub(crate) is_closed: bool,
+    pub(crate) is_blocked: bool,
     /// The instance's interface.
     pub(crate) interface: Option<String>,
 }
 
-impl Holding {
+impl ObjectSet {
     /// What an instance holds while it is MASTER.
     pub(crate) fn of(instance: &Instance) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl Holding {
             rules: instance.rules.clone(),
             is_static: false,
             is_owner: instance.is_owner(),
-            is_closed: crate::firewall::is_closed(instance),
+            is_blocked: crate::firewall::is_blocked(instance),
             interface: instance.interface.as_deref().map(str::to_owned),
         }
     }
@@ -96,7 +96,7 @@ impl Holding {
     }
 
     /// Whether the machine's network configuration may have some of these addresses too.
-    pub(crate) fn may_be_the_machines(&self) -> bool {
+    pub(crate) fn may_belong_to_host(&self) -> bool {
         self.is_static || self.is_owner
     }
 }
@@ -131,7 +131,7 @@ pub(crate) struct RouterPlan {
     /// The device that it sends through instead of its interface: a VMAC, an ipvlan or a VRF.
     pub(crate) transmit: Option<String>,
     /// Addresses, routes and rules to hold while MASTER.
-    pub(crate) holding: Holding,
+    pub(crate) objects: ObjectSet,
     pub(crate) scripts: Scripts,
     /// The configured instance.
     pub(crate) model: Instance,
@@ -172,11 +172,11 @@ pub(crate) fn plan(
     resolver: &Resolver<'_>,
 ) -> Plan {
     let sessions = model.bfd_instances.clone();
-    let mut plan = Plan { gaps: gaps(model), sessions, ..Plan::default() };
+    let mut plan = Plan { intervals: intervals(model), sessions, ..Plan::default() };
     for (index, group) in model.garp_groups.iter().enumerate() {
-        let gaps = Gaps { garp: group.garp_interval, na: group.gna_interval };
+        let intervals = Intervals { garp: group.garp_interval, na: group.gna_interval };
         for name in &group.interfaces {
-            plan.lanes.insert(name.text.clone(), (Lane::Group(index), gaps));
+            plan.lanes.insert(name.text.clone(), (Lane::Group(index), intervals));
         }
     }
     for delay in &model.interface_delays {
@@ -186,20 +186,20 @@ pub(crate) fn plan(
     if !model.vrrp.is_empty() {
         plan.engine.needs = crate::fitness::needs(model, &plan, ids);
     }
-    plan.statics = Holding::statics(model);
-    let mut interfaces = Interfaces::default();
+    plan.statics = ObjectSet::statics(model);
+    let mut interfaces = InterfaceList::default();
     for instance in &model.vrrp {
         let router =
             router_config(model, instance, ids, machine, &mut interfaces, &mut plan.notices);
         plan.engine.routers.push(router);
         let device = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
         let transmit = device.map(OwnDevice::name).or(instance.vrf.as_deref()).map(str::to_owned);
-        plan.places.entry(instance.name.text.clone()).or_insert(plan.routers.len());
+        plan.indexes.entry(instance.name.text.clone()).or_insert(plan.routers.len());
         plan.sources.extend(instance.source);
         plan.routers.push(RouterPlan {
             name: instance.name.text.clone(),
             transmit,
-            holding: Holding::of(instance),
+            objects: ObjectSet::of(instance),
             scripts: Scripts::of(&instance.notify, resolver, &instance.name, &mut plan.notices),
             model: instance.clone(),
         });
@@ -215,7 +215,8 @@ pub(crate) fn plan(
     for announcement in &model.announcements {
         plan.statics.addresses.extend(anycast::service_addresses(announcement));
         let tracks = &announcement.tracks;
-        let needs = tracks.interfaces.iter().map(|it| weighed(ids, TrackKind::Interface, it));
+        let needs =
+            tracks.interfaces.iter().map(|it| weighted_track(ids, TrackKind::Interface, it));
         let mut needs: Vec<Track> = needs.collect();
         needs.extend(other_tracks(tracks, ids));
         // There is no election, and a script that is missing on all nodes must not withdraw the address.
@@ -231,7 +232,7 @@ pub(crate) fn plan(
     }
     plan.engine.log_unknown_vrids = model.global.vrrp.log_unknown_vrids;
     for name in model.interfaces() {
-        interfaces.mention(name, None);
+        interfaces.add(name, None);
     }
     plan.interfaces = interfaces.list;
     for name in vrfs(model) {
@@ -258,25 +259,25 @@ fn vrfs(model: &Model) -> BTreeSet<&str> {
     model.static_routes.iter().chain(virtual_routes).filter_map(|it| it.vrf.as_deref()).collect()
 }
 
-fn gaps(model: &Model) -> Gaps {
+fn intervals(model: &Model) -> Intervals {
     let vrrp = &model.global.vrrp;
-    Gaps { garp: vrrp.garp_interval, na: vrrp.gna_interval }
+    Intervals { garp: vrrp.garp_interval, na: vrrp.gna_interval }
 }
 
 /// Interfaces in the order of their first mention.
 #[derive(Default)]
-struct Interfaces {
+struct InterfaceList {
     list: Vec<(String, Vec<String>)>,
-    places: HashMap<String, usize>,
+    indexes: HashMap<String, usize>,
 }
 
-impl Interfaces {
-    fn mention(&mut self, name: &str, instance: Option<&str>) {
-        let place = *self.places.entry(name.to_owned()).or_insert_with(|| {
+impl InterfaceList {
+    fn add(&mut self, name: &str, instance: Option<&str>) {
+        let index = *self.indexes.entry(name.to_owned()).or_insert_with(|| {
             self.list.push((name.to_owned(), Vec::new()));
             self.list.len() - 1
         });
-        if let (Some(instance), Some((_, instances))) = (instance, self.list.get_mut(place))
+        if let (Some(instance), Some((_, instances))) = (instance, self.list.get_mut(index))
             && instances.last().map(String::as_str) != Some(instance)
         {
             instances.push(instance.to_owned());
@@ -289,7 +290,7 @@ fn router_config(
     instance: &Instance,
     ids: &mut Ids,
     machine: &dyn Machine,
-    interfaces: &mut Interfaces,
+    interfaces: &mut InterfaceList,
     notices: &mut Vec<String>,
 ) -> RouterConfig {
     let name = instance.interface.as_deref();
@@ -324,13 +325,13 @@ fn adverts_draw_clients(instance: &Instance) -> bool {
 /// next advert fixes that, but only if it is sent from that VMAC.
 fn is_exclusive(instance: &Instance, address: &Address) -> bool {
     let is_checked = !address.kernel.flags.contains(netlink::AddressFlags::NODAD);
-    let speaking = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
-    let is_silent = |vmac: &str| speaking.is_none_or(|device| device.name() != vmac);
+    let sender = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
+    let is_silent = |vmac: &str| sender.is_none_or(|device| device.name() != vmac);
     address.vmac.as_deref().is_some_and(is_silent) || address.ip().is_ipv6() && is_checked
 }
 
 /// An error message if the MTU of an instance's interface is too small for IPv6. A VMAC on it has no IPv6 either.
-pub(crate) fn small_mtu(instance: &Instance, machine: &dyn Machine) -> Option<String> {
+pub(crate) fn mtu_error(instance: &Instance, machine: &dyn Machine) -> Option<String> {
     let name = instance.interface.as_deref().filter(|_| instance.family == Family::V6)?;
     let is_small = machine.mtu(name)? < Link::IPV6_MTU;
     is_small.then(|| format!("{name} has no IPv6: its MTU is below {}", Link::IPV6_MTU))
@@ -340,7 +341,7 @@ pub(crate) fn small_mtu(instance: &Instance, machine: &dyn Machine) -> Option<St
 pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
     // A configured or derived address would hide that there is no IPv6: the router would stay MASTER without its
     // addresses, and keep its sync group here.
-    if small_mtu(instance, machine).is_some() {
+    if mtu_error(instance, machine).is_some() {
         return None;
     }
     // An ipvlan with its own address uses it as source.
@@ -359,8 +360,8 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
             // direct cable is dead because the peer is.
             let is_cut_off = instance.dont_track_primary
                 && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
-            let must_hear = is_unicast && !is_cut_off && !instance.brings(address);
-            if must_hear {
+            let must_receive = is_unicast && !is_cut_off && !instance.brings(address);
+            if must_receive {
                 let interface = instance.interface.as_deref().or(instance.vrf.as_deref());
                 return machine.receives_at(address, interface).then_some(address);
             }
@@ -376,14 +377,14 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
                 let is_owner = instance.is_owner() && instance.family == Family::V4;
                 first.filter(|&ip| is_owner && machine.counts_as_own(ip))
             };
-            own.or_else(owned).or_else(|| made_of_mac(instance, machine))
+            own.or_else(owned).or_else(|| link_local_of_mac(instance, machine))
         }
     }
 }
 
 /// As in Keepalived 2.3, a VMAC can send IPv6 even if its parent has none. The source is the link-local address that
 /// RFC 4291 (appendix A) derives from the parent's MAC.
-fn made_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
+fn link_local_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
     let is_vmac = matches!(instance.own_device, Some(OwnDevice::Vmac { .. }));
     if !is_vmac || instance.vmac_xmit_base || instance.family != Family::V6 {
         return None;
@@ -414,7 +415,7 @@ fn tracks(
     model: &Model,
     instance: &Instance,
     ids: &mut Ids,
-    interfaces: &mut Interfaces,
+    interfaces: &mut InterfaceList,
 ) -> Vec<Track> {
     let own = instance.interface.as_deref();
     let device = instance.own_device.as_ref().map(OwnDevice::name);
@@ -456,7 +457,7 @@ fn tracks(
     let mut out = Vec::new();
     for name in needed {
         if seen.insert(name.to_owned()) {
-            interfaces.mention(name, Some(&instance.name));
+            interfaces.add(name, Some(&instance.name));
             out.push(track(ids, TrackKind::Interface, name, None, false));
         }
     }
@@ -464,16 +465,16 @@ fn tracks(
     let tracked: Vec<_> =
         instance.tracks.interfaces.iter().filter(|t| Some(&*t.name) != own).collect();
     for item in tracked {
-        interfaces.mention(&item.name, is_needed(item).then_some(instance.name.text.as_str()));
+        interfaces.add(&item.name, is_needed(item).then_some(instance.name.text.as_str()));
         if seen.insert(item.name.text.clone()) {
-            out.push(weighed(ids, TrackKind::Interface, item));
+            out.push(weighted_track(ids, TrackKind::Interface, item));
         }
     }
     // The VMAC of an address has its parent's carrier, but the parent's weight still applies.
     let on_vmacs = instance.all_addresses().filter(|a| !a.no_track && a.vmac.is_some());
     for name in on_vmacs.filter_map(|a| a.dev.as_deref()).filter(|name| !primary.contains(name)) {
         if !out.iter().any(|it| it.name == name && it.weight.is_none() && !it.reverse) {
-            interfaces.mention(name, Some(&instance.name));
+            interfaces.add(name, Some(&instance.name));
             out.push(track(ids, TrackKind::Interface, name, None, false));
         }
     }
@@ -498,7 +499,7 @@ fn other_tracks(tracks: &Tracks, ids: &mut Ids) -> Vec<Track> {
         (TrackKind::Proxy, &tracks.proxies),
         (TrackKind::Bfd, &tracks.bfds),
     ] {
-        out.extend(list.iter().map(|item| weighed(ids, kind, item)));
+        out.extend(list.iter().map(|item| weighted_track(ids, kind, item)));
     }
     out
 }
@@ -508,7 +509,7 @@ fn is_needed(item: &Tracked) -> bool {
     item.weight.value == 0 && !item.weight.reverse
 }
 
-fn weighed(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
+fn weighted_track(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
     let weight = item.weight;
     track(
         ids,
@@ -540,11 +541,11 @@ pub(crate) fn track(
     }
 }
 
-fn group_config(group: &SyncGroup, ids: &mut Ids, interfaces: &mut Interfaces) -> GroupConfig {
+fn group_config(group: &SyncGroup, ids: &mut Ids, interfaces: &mut InterfaceList) -> GroupConfig {
     let mut tracks = Vec::new();
     for item in &group.tracks.interfaces {
-        interfaces.mention(&item.name, is_needed(item).then_some(group.name.text.as_str()));
-        tracks.push(weighed(ids, TrackKind::Interface, item));
+        interfaces.add(&item.name, is_needed(item).then_some(group.name.text.as_str()));
+        tracks.push(weighted_track(ids, TrackKind::Interface, item));
     }
     tracks.extend(other_tracks(&group.tracks, ids));
     GroupConfig {

@@ -21,7 +21,7 @@ impl Role {
         }
         for goal in self.kernel.handle_timeout(now) {
             match goal {
-                Goal::Known => self.read_kernel_again(),
+                Goal::Resync => self.read_kernel_again(),
                 Goal::Devices => {
                     self.sync_devices();
                     self.sync_firewall();
@@ -40,8 +40,8 @@ impl Role {
     /// Dumps the kernel's state after events were lost.
     pub(crate) fn read_kernel_again(&mut self) {
         let now = self.now().mono;
-        let read = self.kernel.read_again(now);
-        self.kernel.was_done(Goal::Known, read.is_ok(), now);
+        let read = self.kernel.resync(now);
+        self.kernel.record_attempt(Goal::Resync, read.is_ok(), now);
         if let Err(error) = read {
             log::warn!("netlink events were lost, and reloading the kernel state failed: {error}");
             return;
@@ -63,8 +63,8 @@ impl Role {
         self.keep_devices();
         let now = self.now().mono;
         match left {
-            Some(1..) => self.kernel.go_on_with(Goal::Devices, now),
-            _ => self.kernel.was_done(Goal::Devices, created && left.is_some(), now),
+            Some(1..) => self.kernel.continue_later(Goal::Devices, now),
+            _ => self.kernel.record_attempt(Goal::Devices, created && left.is_some(), now),
         }
     }
 
@@ -75,9 +75,9 @@ impl Role {
         }
         let is_settled = self
             .firewall
-            .begin_watch(|watch| self.events.register(watch, FIREWALL, Interest::Readable));
+            .start_watch(|watch| self.events.register(watch, FIREWALL, Interest::Readable));
         let now = self.now().mono;
-        self.kernel.was_done(Goal::Firewall, done && is_settled, now);
+        self.kernel.record_attempt(Goal::Firewall, done && is_settled, now);
     }
 
     /// The firewall was changed by others: `nft flush ruleset` also removes our rules.
@@ -86,7 +86,7 @@ impl Role {
             return;
         }
         let now = self.now().mono;
-        if self.firewall.repairs_at_once(now) {
+        if self.firewall.may_repair_now(now) {
             self.sync_firewall();
         } else {
             self.kernel.repair_later(Goal::Firewall, now);
@@ -145,8 +145,8 @@ impl Role {
         statics
             .chain(stuck)
             .chain(strays)
-            .chain(self.devices.troubles().iter().cloned())
-            .chain(self.firewall.trouble())
+            .chain(self.devices.errors().iter().cloned())
+            .chain(self.firewall.error())
             .collect()
     }
 }

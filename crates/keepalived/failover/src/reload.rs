@@ -27,7 +27,7 @@ impl Role {
         if let Err(error) = self.monitor.subscribe(plan::monitored(&model)) {
             log::warn!("cannot monitor routes and rules for external removal: {error}");
         }
-        self.devices.settle(&mut model, &mut self.kernel);
+        self.devices.prepare(&mut model, &mut self.kernel);
         self.devices.create(&model, &mut self.kernel);
         self.kernel.clear_virtual();
         self.kernel
@@ -55,7 +55,7 @@ impl Role {
         self.tell_trackers_ahead();
         let now = self.now();
         let count = self.routers.ids.len();
-        self.store.hold_places(Routers::of(&self.engine));
+        self.store.freeze_indexes(Routers::of(&self.engine));
         self.engine.handle(Input::Reload(Box::new(engine_config)), now);
         let old = std::mem::replace(&mut self.routers, Routers::of(&self.engine));
         let has_renamed = self.rename_records(&old, &names);
@@ -63,7 +63,7 @@ impl Role {
         if self.routers.ids.len() != count {
             self.record_inputs();
         }
-        self.redefine_holdings(&old.ids, now.mono);
+        self.redefine_objects(&old.ids, now.mono);
         self.set_up_mail();
         self.frame.set_up_webhooks(WebhookConfig::of(&self.model.global.webhooks));
         self.sync_daemons.configure(&self.model);
@@ -106,19 +106,19 @@ impl Role {
             self.keep_news();
             self.store.replace_records(&self.frame.records);
         }
-        self.adverts.retain(|router| self.routers.place(router).is_some());
+        self.adverts.retain(|router| self.routers.index(router).is_some());
         Ok(())
     }
 
     /// Applies the new addresses, routes and rules. Announcements follow what `routers` gain and lose by that.
-    fn redefine_holdings(&mut self, routers: &[RouterId], now: vrrp::Time) {
+    fn redefine_objects(&mut self, routers: &[RouterId], now: vrrp::Time) {
         let held = |kernel: &KernelState, id| -> Vec<InterfaceAddress> {
             let held = kernel.held_addresses(Owner::Router(id));
             held.map(|address| (address.ifindex, address.ip)).collect()
         };
         let mut fresh: HashMap<RouterId, Vec<InterfaceAddress>> =
             routers.iter().map(|&id| (id, held(&self.kernel, id))).collect();
-        self.define_holdings();
+        self.define_objects();
         self.kernel.restore_untracked_routes(now);
         self.configure_anycast();
         self.hold_announced();
@@ -190,7 +190,7 @@ impl Role {
 
     /// Saves which interfaces the kernel has chosen for routes.
     pub(crate) fn keep_ways(&mut self) {
-        if let Some(ways) = self.kernel.ways() {
+        if let Some(ways) = self.kernel.take_hop_interfaces() {
             self.store.update(|kept| kept.ways = ways);
         }
     }
@@ -210,7 +210,7 @@ impl Role {
         if self.store.kept().fifos != *fifos {
             self.store.update(|kept| kept.fifos.clone_from(fifos));
         }
-        if let Some(trackers) = self.trackers.unsaved() {
+        if let Some(trackers) = self.trackers.take_unsaved() {
             self.store.put_trackers(&trackers);
         }
     }

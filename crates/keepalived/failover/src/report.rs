@@ -30,7 +30,7 @@ pub(crate) struct ReportSources<'a> {
     pub(crate) notices: Vec<String>,
     /// Whether an address, route or rule exists in the kernel, and how often it was restored: by
     /// router and index.
-    pub(crate) held: &'a dyn Fn(usize, What, usize) -> (bool, u32),
+    pub(crate) held: &'a dyn Fn(usize, ObjectKind, usize) -> (bool, u32),
     pub(crate) barriers: &'a Barriers,
     pub(crate) duplicates: &'a Duplicates,
     pub(crate) mishaps: Vec<Record>,
@@ -40,7 +40,7 @@ pub(crate) struct ReportSources<'a> {
 
 /// A list of objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum What {
+pub(crate) enum ObjectKind {
     Address,
     Route,
     Rule,
@@ -125,13 +125,13 @@ fn instance(
         Item { text, set, excluded, repaired }
     };
     let addresses = plan
-        .holding
+        .objects
         .addresses
         .iter()
         .enumerate()
         .map(|(index, address)| {
-            let is_excluded = index >= plan.holding.advertised;
-            item(What::Address, index, text::address(address), is_excluded)
+            let is_excluded = index >= plan.objects.advertised;
+            item(ObjectKind::Address, index, text::address(address), is_excluded)
         })
         .collect();
     // A BFD session that is not up yet does not block the router, but is shown.
@@ -142,8 +142,8 @@ fn instance(
     let unheard = router.terms.iter().filter(is_unheard);
     let unheard = unheard.map(|term| format!("{} {}", term.kind, term.name));
     let waiting_for = router.waiting_for.iter().cloned().chain(unheard).collect();
-    let routes = plan.holding.routes.iter().enumerate();
-    let rules = plan.holding.rules.iter().enumerate();
+    let routes = plan.objects.routes.iter().enumerate();
+    let rules = plan.objects.rules.iter().enumerate();
     Instance {
         name: router.name.clone(),
         group: router.group.clone(),
@@ -224,8 +224,8 @@ fn instance(
         last_drain: None,
         forwarding: Vec::new(),
         addresses,
-        routes: routes.map(|(i, r)| item(What::Route, i, text::route(r), false)).collect(),
-        rules: rules.map(|(i, r)| item(What::Rule, i, text::rule(r), false)).collect(),
+        routes: routes.map(|(i, r)| item(ObjectKind::Route, i, text::route(r), false)).collect(),
+        rules: rules.map(|(i, r)| item(ObjectKind::Rule, i, text::rule(r), false)).collect(),
         counters: router.statistics,
         settings: settings(plan, router),
         history: facts.records.of(&router.name),

@@ -184,9 +184,9 @@ impl Role {
         devices.refused_ipv6.clone_from(&store.kept().refused_ipv6);
         if found.earlier {
             kernel.inherit(&store.kept().unmarked);
-            kernel.inherit_ways(store.kept().ways.clone());
+            kernel.inherit_hop_interfaces(store.kept().ways.clone());
         }
-        devices.settle(&mut model, &mut kernel);
+        devices.prepare(&mut model, &mut kernel);
         if !frame.launch.release {
             devices.create(&model, &mut kernel);
         }
@@ -241,7 +241,7 @@ impl Role {
             model,
             frame,
         };
-        role.define_holdings();
+        role.define_objects();
         role.recall_trackers(found.trackers);
         Ok(role)
     }
@@ -288,12 +288,12 @@ impl Role {
         if let Some(due) = deadline {
             // The time of the last turn is judged above.
             let late = Duration::from_nanos(woken.now.saturating_sub(due.max(ours)));
-            self.sessions.hearing.note_waking(late, Time(woken.now));
+            self.sessions.hearing.record_wakeup(late, Time(woken.now));
             self.notice_standstill(late);
         }
         self.handle_inputs(ready, woken.waker);
         if let Some(late) = woken.late {
-            self.tuning.late_by(late);
+            self.tuning.handle_late_timer(late);
         }
         // What has arrived during long work, or a standstill in it, counts before the timers.
         if deadline.is_some_and(|due| Time(self.events.now()) > Time(due) + OVERDUE) {
@@ -379,10 +379,10 @@ impl Role {
             self.feed_sources_but_keep(false);
         }
         if self.timers.path_filter.take_if(due).is_some() && !self.stopped {
-            self.devices.set_postponed();
+            self.devices.retry_postponed();
             // Not before: `all/rp_filter` cannot be read during a shortage either.
             if !self.devices.has_postponed() {
-                self.devices.lift_path_filters(&self.model, &self.kernel);
+                self.devices.reset_rp_filters(&self.model, &self.kernel);
                 if self.devices.restore_ipv6() {
                     self.feed_sources();
                 }

@@ -11,24 +11,24 @@ use crate::plan::{Plan, RouterPlan};
 pub(crate) struct Routers {
     /// In the plan's order.
     pub(crate) ids: Vec<RouterId>,
-    places: HashMap<RouterId, usize>,
+    indexes: HashMap<RouterId, usize>,
 }
 
 impl Routers {
     /// The routers that the engine has after it was started or reloaded with a plan.
     pub(crate) fn of(engine: &Engine) -> Self {
         let ids: Vec<_> = engine.routers().collect();
-        let places = ids.iter().enumerate().map(|(place, id)| (*id, place)).collect();
-        Self { ids, places }
+        let indexes = ids.iter().enumerate().map(|(index, id)| (*id, index)).collect();
+        Self { ids, indexes }
     }
 
     /// A router's index in the plan; `None` if a reload has removed it.
-    pub(crate) fn place(&self, id: RouterId) -> Option<usize> {
-        self.places.get(&id).copied()
+    pub(crate) fn index(&self, id: RouterId) -> Option<usize> {
+        self.indexes.get(&id).copied()
     }
 
     /// A router's part of the plan.
     pub(crate) fn plan<'p>(&self, plan: &'p Plan, id: RouterId) -> Option<&'p RouterPlan> {
-        plan.routers.get(self.place(id)?)
+        plan.routers.get(self.index(id)?)
     }
 }

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn priorities_are_told_to_fifos_and_not_to_scripts() {
+    fn priority_changes_run_no_script() {
         let commands = vec![(None, ScriptCommand::new("/bin/any"))];
         let scripts = Scripts { commands, ..Scripts::default() };
         for kind in [NotifyKind::MasterPriority(9), NotifyKind::BackupPriority(9)] {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_instance_is_no_case_for_notify_fault() {
+    fn removed_instance_does_not_run_notify_fault() {
         let command = |kind, name| (kind, ScriptCommand::new(name));
         let commands =
             vec![command(Some(NotifyKind::Fault), "/bin/fault"), command(None, "/bin/any")];

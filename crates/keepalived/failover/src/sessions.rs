@@ -25,11 +25,11 @@ use keepalived_conf::model::BfdInstance;
 use role::timestamp;
 use vrrp::{Now, TrackKind, TrackerState};
 
-use self::hearing::Hearing;
+use self::hearing::Reception;
 use self::sockets::Sockets;
-use self::standing::Standing;
+use self::standing::PathStatus;
 use crate::role::Role;
-use crate::watch::{REPLACED, Watch};
+use crate::watch::{REPLACEMENT_TIME, Watch};
 
 /// Event loop tokens of the receiving sockets.
 pub(crate) const TOKENS: RangeInclusive<u64> = 16..=21;
@@ -48,12 +48,12 @@ pub(crate) struct Sessions {
     /// Those by which masters are watched.
     pub(crate) watch: Watch,
     /// Whether this machine could hear them.
-    pub(crate) hearing: Hearing,
+    pub(crate) hearing: Reception,
     sockets: Sockets,
     /// The `bfd_instance` of each session that the configuration has.
     names: HashMap<SessionId, String>,
     /// What was told of each of them.
-    standings: HashMap<SessionId, Standing>,
+    standings: HashMap<SessionId, PathStatus>,
     /// Neighbours whose packets are refused, which was told.
     refused: HashSet<IpAddr>,
     /// When a refused packet was logged last, and how many were refused since.
@@ -72,7 +72,7 @@ impl Sessions {
             // Hash maps get their keys from the system's source of randomness.
             bfd: bfd::Sessions::new(RandomState::new().hash_one(0)),
             watch: Watch::default(),
-            hearing: Hearing::default(),
+            hearing: Reception::default(),
             sockets: Sockets::default(),
             names: HashMap::new(),
             standings: HashMap::new(),
@@ -93,7 +93,7 @@ impl Sessions {
     pub(crate) fn poll_timeout(&self) -> Option<vrrp::Time> {
         let timers =
             [self.bfd.poll_timeout(), self.sockets.poll_timeout(), self.watch.poll_timeout()];
-        let standings = self.standings.values().map(Standing::poll_timeout);
+        let standings = self.standings.values().map(PathStatus::poll_timeout);
         timers.into_iter().chain(standings).flatten().min()
     }
 }
@@ -133,13 +133,13 @@ impl Role {
                 let known = known.filter(|state| *state != TrackerState::Unknown);
                 let known = known.map(|state| state == TrackerState::Up);
                 match is_first_start {
-                    true => Standing::default(),
-                    false => Standing::patient(known, session, now),
+                    true => PathStatus::default(),
+                    false => PathStatus::with_grace(known, session, now),
                 }
             });
-            standing.look(session.state(), session.neighbor_ended(), session, now);
+            standing.update(session.state(), session.neighbor_ended(), session, now);
             self.sessions.standings.insert(id, standing);
-            let waits = standing.waits(session);
+            let waits = standing.wait_reason(session);
             if waits.is_some() || known != Some(tracker_state(standing.works)) {
                 let unheard = || format!("no packet from {} yet", instance.neighbor);
                 self.session_is(&instance, standing.works, waits.unwrap_or_else(unheard));
@@ -198,7 +198,8 @@ impl Role {
     pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let now = self.now().mono;
         // The end of this work must not end the wait for the next process.
-        let is_replaced = self.sessions.replaced_at.is_some_and(|at| now.since(at) < REPLACED);
+        let is_replaced =
+            self.sessions.replaced_at.is_some_and(|at| now.since(at) < REPLACEMENT_TIME);
         if is_replaced || std::mem::replace(&mut self.sessions.are_kept, true) {
             return work(self);
         }
@@ -224,7 +225,7 @@ impl Role {
 
     /// Reads packets that do not wake us.
     pub(crate) fn receive_quiet_sessions(&mut self) {
-        for token in self.sessions.sockets.quiet() {
+        for token in self.sessions.sockets.polled_tokens() {
             self.receive_sessions(token);
         }
     }
@@ -314,7 +315,7 @@ impl Role {
         for (id, standing) in &mut sessions.standings {
             if standing.poll_timeout().is_some_and(|at| at <= now)
                 && let Some(session) = sessions.bfd.session(*id)
-                && standing.look(session.state(), session.neighbor_ended(), session, now)
+                && standing.update(session.state(), session.neighbor_ended(), session, now)
                 && standing.works == Some(false)
             {
                 down.extend(sessions.names.get(id).cloned());
@@ -363,7 +364,7 @@ impl Role {
         let sessions = &mut self.sessions;
         let is_quiet = sessions.bfd.iter().all(bfd::Session::may_read_late);
         let exist = sessions.bfd.iter().next().is_some();
-        sessions.sockets.be_quiet(exist && is_quiet, &self.events);
+        sessions.sockets.set_polled(exist && is_quiet, &self.events);
     }
 
     /// Somebody for whom there is no session would like to have one.
@@ -382,8 +383,8 @@ impl Role {
             return;
         };
         let ended = change.cause == Cause::NeighborAdminDown;
-        let is_news = standing.look(change.to, ended, session, now);
-        let (works, waits) = (standing.works, standing.waits(session));
+        let is_news = standing.update(change.to, ended, session, now);
+        let (works, waits) = (standing.works, standing.wait_reason(session));
         let (up, was_up) = (change.to == State::Up, change.from == State::Up);
         if !up && !was_up && !is_news {
             log::debug!("({name}) Entering {} state", change.to);
@@ -425,7 +426,7 @@ impl Role {
         let list = self.sessions.bfd.iter().map(|session| {
             let (key, counters) = (session.key(), session.counters());
             let standing = self.sessions.standings.get(&session.id());
-            let waits = standing.and_then(|standing| standing.waits(session));
+            let waits = standing.and_then(|standing| standing.wait_reason(session));
             Session {
                 name: self.sessions.names.get(&session.id()).cloned(),
                 neighbor: key.remote,

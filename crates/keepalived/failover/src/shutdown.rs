@@ -97,7 +97,7 @@ impl Role {
     /// virtual MAC at our port.
     fn leave_groups(&mut self) {
         self.adverts.sockets.close();
-        if self.firewall.diverts_reports() {
+        if self.firewall.diverts_igmp() {
             std::thread::sleep(LAST_REPORTS.min(self.frame.time_for_last_words()));
         }
     }

@@ -64,10 +64,10 @@ pub(crate) fn wanted<'a>(
 ) -> HashMap<ReceiverKey, ReceiverSettings> {
     let mut out: HashMap<ReceiverKey, ReceiverSettings> = HashMap::new();
     for router in routers {
-        let place = ReceiverKey::of(router, device_of(router));
+        let key = ReceiverKey::of(router, device_of(router));
         // A packet without AH must be seen and rejected where AH is configured, and vice versa; the
         // other protocol is received only where a router needs it.
-        let entry = out.entry(place).or_default();
+        let entry = out.entry(key).or_default();
         if let Transport::Multicast { group } = router.transport {
             entry.groups.insert(group);
         }
@@ -79,16 +79,16 @@ pub(crate) fn wanted<'a>(
 }
 
 #[derive(Debug)]
-struct Open {
-    place: ReceiverKey,
+struct OpenReceiver {
+    key: ReceiverKey,
     receiver: Receiver,
     ifindex: Option<u32>,
     wanted: ReceiverSettings,
     /// The interface has lost the multicast groups that the socket joined.
-    is_deaf: bool,
+    has_lost_groups: bool,
 }
 
-impl Open {
+impl OpenReceiver {
     /// Whether the open socket is sufficient; the routers that it serves can change.
     fn serves(&self, wanted: &ReceiverSettings) -> bool {
         self.wanted.groups == wanted.groups
@@ -96,7 +96,7 @@ impl Open {
 
     /// Whether an advert is for a router of this receiver.
     fn concerns(&self, datagram: &vrrp::Datagram<'_>) -> bool {
-        self.place.device.is_none()
+        self.key.device.is_none()
             || vrid_of(datagram).is_none_or(|vrid| self.wanted.vrids.contains(&vrid))
     }
 }
@@ -121,7 +121,7 @@ fn vrid_of(datagram: &vrrp::Datagram<'_>) -> Option<u8> {
 
 /// The open sockets.
 pub(crate) struct Sockets {
-    open: HashMap<u64, Open>,
+    open: HashMap<u64, OpenReceiver>,
     next_token: u64,
     v4: Option<Sender>,
     v6: Option<Sender>,
@@ -159,9 +159,9 @@ impl Sockets {
             .open
             .iter()
             .filter(|(_, open)| {
-                let index = open.place.listens_on().map(index_of);
-                wanted.get(&open.place).is_none_or(|wanted| !open.serves(wanted))
-                    || open.is_deaf
+                let index = open.key.listens_on().map(index_of);
+                wanted.get(&open.key).is_none_or(|wanted| !open.serves(wanted))
+                    || open.has_lost_groups
                     || index.is_some_and(|index| index != open.ifindex)
             })
             .map(|(token, _)| *token)
@@ -173,18 +173,18 @@ impl Sockets {
             }
         }
         let earlier = std::mem::take(&mut self.failed);
-        let mut complaints = Vec::new();
-        for (place, wanted) in wanted {
-            if let Some(open) = self.open.values_mut().find(|open| open.place == *place) {
+        let mut errors = Vec::new();
+        for (key, wanted) in wanted {
+            if let Some(open) = self.open.values_mut().find(|open| open.key == *key) {
                 if let Some(bytes) = wanted.buffer.filter(|_| wanted.buffer > open.wanted.buffer)
                     && let Err(error) = open.receiver.reserve(bytes)
                 {
-                    complaints.push(format!("cannot enlarge the buffer for adverts: {error}"));
+                    errors.push(format!("cannot enlarge the buffer for adverts: {error}"));
                 }
                 open.wanted.clone_from(wanted);
                 continue;
             }
-            let ifindex = match place.listens_on() {
+            let ifindex = match key.listens_on() {
                 None => None,
                 Some(name) => match index_of(name) {
                     // It is opened when the interface appears.
@@ -192,24 +192,24 @@ impl Sockets {
                     index => index,
                 },
             };
-            if let Err(error) = self.add(place, wanted, ifindex, events) {
+            if let Err(error) = self.add(key, wanted, ifindex, events) {
                 let text = format!(
                     "cannot listen for VRRP on {}: {error}",
-                    place.listens_on().unwrap_or("any interface")
+                    key.listens_on().unwrap_or("any interface")
                 );
-                if earlier.get(place) != Some(&text) {
-                    complaints.push(text.clone());
+                if earlier.get(key) != Some(&text) {
+                    errors.push(text.clone());
                 }
-                self.failed.insert(place.clone(), text);
+                self.failed.insert(key.clone(), text);
             }
         }
         self.served = self
             .open
             .values()
-            .filter(|open| open.place.interface.is_some())
-            .filter_map(|open| Some((open.ifindex?, open.place.family, open.place.protocol)))
+            .filter(|open| open.key.interface.is_some())
+            .filter_map(|open| Some((open.ifindex?, open.key.family, open.key.protocol)))
             .collect();
-        complaints
+        errors
     }
 
     /// Closes all receivers, which leave their multicast groups.
@@ -234,7 +234,7 @@ impl Sockets {
     /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them again.
     pub(crate) fn groups_lost(&mut self, ifindex: u32) {
         for open in self.open.values_mut().filter(|open| open.ifindex == Some(ifindex)) {
-            open.is_deaf = true;
+            open.has_lost_groups = true;
         }
     }
 
@@ -243,20 +243,21 @@ impl Sockets {
         let joined = sys::memberships::all();
         for open in self.open.values_mut() {
             let Some(index) = open.ifindex else { continue };
-            open.is_deaf |= open.wanted.groups.iter().any(|it| !joined.contains(&(index, *it)));
+            open.has_lost_groups |=
+                open.wanted.groups.iter().any(|it| !joined.contains(&(index, *it)));
         }
     }
 
     fn add(
         &mut self,
-        place: &ReceiverKey,
+        key: &ReceiverKey,
         wanted: &ReceiverSettings,
         ifindex: Option<u32>,
         events: &EventLoop,
     ) -> io::Result<()> {
         let receiver = Receiver::open(&ReceiverConfig {
-            family: place.family,
-            protocol: place.protocol,
+            family: key.family,
+            protocol: key.protocol,
             ifindex,
             buffer: wanted.buffer,
         })?;
@@ -266,12 +267,12 @@ impl Sockets {
         let token = self.next_token;
         self.next_token += 1;
         events.register(&receiver, Token(token), Interest::Readable)?;
-        let open = Open {
-            place: place.clone(),
+        let open = OpenReceiver {
+            key: key.clone(),
             receiver,
             ifindex,
             wanted: wanted.clone(),
-            is_deaf: false,
+            has_lost_groups: false,
         };
         self.open.insert(token, open);
         Ok(())
@@ -290,12 +291,12 @@ impl Sockets {
             let ifindex =
                 if packet.ifindex == 0 { open.ifindex.unwrap_or(0) } else { packet.ifindex };
             // The interface's own receiver has this packet as well.
-            if open.place.interface.is_none()
-                && self.served.contains(&(ifindex, open.place.family, open.place.protocol))
+            if open.key.interface.is_none()
+                && self.served.contains(&(ifindex, open.key.family, open.key.protocol))
             {
                 continue;
             }
-            let datagram = if open.place.family == Family::V6 {
+            let datagram = if open.key.family == Family::V6 {
                 let (Some(IpAddr::V6(src)), Some(IpAddr::V6(dst))) =
                     (packet.source, packet.destination)
                 else {
@@ -311,7 +312,7 @@ impl Sockets {
                 vrrp::Datagram::V4 { bytes: packet.bytes }
             };
             if open.concerns(&datagram) {
-                each(&open.place, ifindex, datagram);
+                each(&open.key, ifindex, datagram);
             }
         }
         count == self.batch.capacity()
@@ -326,9 +327,9 @@ impl Sockets {
     ) -> Vec<(usize, io::Error)> {
         let mut failures = Vec::new();
         for family in [Family::V4, Family::V6] {
-            let places: Vec<usize> =
+            let indexes: Vec<usize> =
                 (0..packets.len()).filter(|&i| packets[i].family == family).collect();
-            if places.is_empty() {
+            if indexes.is_empty() {
                 continue;
             }
             let slot = match family {
@@ -340,12 +341,12 @@ impl Sockets {
                 None => match Sender::open(family, PROTOCOL) {
                     Ok(sender) => slot.insert(sender),
                     Err(error) => {
-                        failures.push((places[0], error));
+                        failures.push((indexes[0], error));
                         continue;
                     }
                 },
             };
-            let list: Vec<_> = places
+            let list: Vec<_> = indexes
                 .iter()
                 .map(|&i| Packet {
                     ifindex: device_of(&packets[i]),
@@ -356,7 +357,7 @@ impl Sockets {
                 })
                 .collect();
             let failed = sender.send(&list);
-            failures.extend(failed.into_iter().map(|f| (places[f.index], f.error)));
+            failures.extend(failed.into_iter().map(|f| (indexes[f.index], f.error)));
         }
         failures
     }

@@ -44,14 +44,14 @@ impl Machine for KernelState {
         // A node that holds a virtual address drops adverts from it, so another address of its subnet is better. One
         // of another subnet is not: `rp_filter` may drop it, and BFD may have no route to it.
         let first = all.clone().find(|a| a.ip.is_ipv4());
-        let listed = first.filter(|a| self.is_virtual(a.ip) && self.is_the_machines(a));
+        let listed = first.filter(|a| self.is_virtual(a.ip) && self.is_host_address(a));
         let better = listed.and_then(|listed| {
             let mut plain = all.clone().filter(|a| !self.is_virtual(a.ip));
             plain.find(|a| netlink::Network::new(a.ip, a.prefix_len).contains(&listed.ip))
         });
         better
             .into_iter()
-            .chain(all.filter(|a| !self.is_virtual(a.ip) || self.is_the_machines(a)))
+            .chain(all.filter(|a| !self.is_virtual(a.ip) || self.is_host_address(a)))
             .filter(|a| !a.flags.contains(AddressFlags::DADFAILED))
             .map(|a| a.ip)
             .find(|ip| match (family, ip) {
@@ -80,8 +80,8 @@ impl Role {
         self.frame.resume_records(self.store.records());
         self.forget_the_removed();
         self.start_journal();
-        let (mut worker, known) = (self.plan.worker.clone(), self.trackers.known_to_the_worker());
-        worker.doubted = self.trackers.doubted_parts();
+        let (mut worker, known) = (self.plan.worker.clone(), self.trackers.worker_states());
+        worker.doubted = self.trackers.unservable_parts();
         self.frame.start_worker(worker, known, &self.store.kept().fifos)?;
         self.set_up_mail();
         self.frame.listen();
@@ -106,8 +106,8 @@ impl Role {
         self.resume_punctuality();
         self.promote_secondaries();
         self.sync_devices();
-        self.devices.presume_deaf(&self.kernel);
-        self.devices.lift_path_filters(&self.model, &self.kernel);
+        self.devices.assume_garp_ignored(&self.kernel);
+        self.devices.reset_rp_filters(&self.model, &self.kernel);
         self.recall_lost_addresses();
         self.kernel.hold(Owner::Static);
         for &router in self.routers.ids.iter().filter(|&&router| self.engine.holds(router)) {
@@ -217,22 +217,22 @@ impl Role {
 
     /// The machine's own addresses have come after ours, as when its network was restarted: ours go behind them.
     /// Addresses that stand behind one of ours stay when that goes.
-    pub(crate) fn let_the_machine_first(&mut self) {
-        for index in self.kernel.overtaken() {
+    pub(crate) fn move_behind_host_address(&mut self) {
+        for index in self.kernel.take_misordered() {
             let name = self.kernel.link_at(index).map(|link| link.name.clone());
             if name.is_some_and(|name| self.devices.promote_secondaries(&name)) {
                 self.keep_devices();
                 let now = self.now().mono;
-                self.kernel.let_the_machine_first(index, now);
+                self.kernel.move_behind_host_address(index, now);
             }
         }
     }
 
-    pub(crate) fn define_holdings(&mut self) {
+    pub(crate) fn define_objects(&mut self) {
         self.kernel.define(Owner::Static, self.plan.statics.clone());
         for &router in &self.routers.ids {
-            if let Some(holding) = self.holding_of(router) {
-                self.kernel.define(Owner::Router(router), holding);
+            if let Some(objects) = self.objects_of(router) {
+                self.kernel.define(Owner::Router(router), objects);
             }
         }
     }
@@ -263,7 +263,7 @@ impl Role {
             log::error!("{text}");
         }
         let now = self.now().mono;
-        self.kernel.was_done(Goal::Sockets, self.adverts.sockets.is_complete(), now);
+        self.kernel.record_attempt(Goal::Sockets, self.adverts.sockets.is_complete(), now);
     }
 
     /// Reports every interface and source address to the engine.
@@ -296,7 +296,7 @@ impl Role {
         // parent, which is watched too, unless somebody has taken that away.
         let works = |link: &netlink::Link| {
             let is_on = link.flags.contains(netlink::LinkFlags::UP) && !link.is_proto_down;
-            link.is_running() || (is_on && self.devices.made(&link.name))
+            link.is_running() || (is_on && self.devices.is_managed(&link.name))
         };
         self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name)
     }
@@ -368,12 +368,12 @@ impl Role {
 
     /// Tracked objects keep their state from an earlier process until there is a new result.
     pub(crate) fn recall_trackers(&mut self, kept: SavedTrackers) {
-        self.trackers = Trackers::recall(kept);
+        self.trackers = Trackers::resume(kept);
         let was_up = |name: &str| {
             Some(self.trackers.get(TrackKind::Interface, name)?.state == TrackerState::Up)
         };
-        self.interfaces.recall(was_up);
-        self.linkbeat = Linkbeat::recall(&self.model, |name| was_up(name) == Some(false));
+        self.interfaces.resume(was_up);
+        self.linkbeat = Linkbeat::resume(&self.model, |name| was_up(name) == Some(false));
         self.feed_trackers();
     }
 
@@ -406,8 +406,8 @@ impl Role {
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
             let is_ipv6 = plan.model.family == vrrp::Family::V6;
             let device = plan.model.own_device.as_ref().filter(|_| is_ipv6);
-            let mut obstacle = plan::small_mtu(&plan.model, &self.kernel)
-                .or_else(|| self.devices.lack_of_ipv6(device?.name()));
+            let mut obstacle = plan::mtu_error(&plan.model, &self.kernel)
+                .or_else(|| self.devices.ipv6_error(device?.name()));
             let mut address =
                 plan::source(&plan.model, &self.kernel).filter(|_| obstacle.is_none());
             // An address that is back in time may still have to pass duplicate address detection.

@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
-use crate::anycast::Standing;
+use crate::anycast::InstanceState;
 use crate::duplicates::Suspect;
 use crate::kernel::HopInterfaces;
 use crate::routers::Routers;
 use crate::sessions::SavedSession;
 use crate::trackers::SavedTrackers;
 
-const KEPT: Section = 0;
+const GENERAL: Section = 0;
 const TRACKERS: Section = 1;
 const RECORDS: Section = 2;
 const ROUTERS: Section = 3;
@@ -32,9 +32,9 @@ const ADVERTS: Section = 5;
 
 /// Number of adverts, over all routers, after which routers with authentication are saved. The
 /// engine requires at least every 65,000 adverts of a router.
-const KEEP_EVERY: u32 = 4096;
+const SAVE_EVERY: u32 = 4096;
 /// Number of saved records.
-const LATEST: u64 = 2048;
+const MAX_RECORDS: u64 = 2048;
 
 /// General data of the role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ pub(crate) struct GeneralData {
     /// Instances that are handed over because a proxy stops.
     pub(crate) departing: Vec<String>,
     /// The state of each `announce_instance`.
-    pub(crate) announcements: Vec<Standing>,
+    pub(crate) announcements: Vec<InstanceState>,
     /// Addresses that another program has removed, for which the MASTER scripts must still run again.
     pub(crate) lost: BTreeSet<IpAddr>,
     /// The interfaces that the kernel chose for routes without one.
@@ -102,11 +102,11 @@ impl Store {
     /// The store has a later format version, or writing failed: out of memory.
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
-        let kept = all(&earlier, KEPT).next();
+        let kept = all(&earlier, GENERAL).next();
         let trackers: SavedTrackers = all(&earlier, TRACKERS).next().unwrap_or_default();
         let mut routers = routers_of(&earlier);
-        bring_up_to_date(&mut routers, &trackers);
-        let found = PreviousData {
+        refresh_trackers(&mut routers, &trackers);
+        let previous = PreviousData {
             earlier: kept.is_some(),
             routers,
             trackers,
@@ -114,12 +114,12 @@ impl Store {
             backlog: Backlog::of(&earlier),
         };
         let kept = kept.unwrap_or_default();
-        Ok((Self { store, kept, earlier, unsaved_adverts: 0, former: None }, found))
+        Ok((Self { store, kept, earlier, unsaved_adverts: 0, former: None }, previous))
     }
 
     /// Saves routers by their index in the configuration.
     pub(crate) fn put_routers(&mut self, routers: impl IntoIterator<Item = (usize, SavedRouter)>) {
-        self.put(ROUTERS, routers.into_iter().map(|(place, router)| (place as u32, router)));
+        self.put(ROUTERS, routers.into_iter().map(|(index, router)| (index as u32, router)));
     }
 
     /// Saves the send time of these adverts, for routers with `nopreempt`.
@@ -130,11 +130,12 @@ impl Store {
         (engine, routers): (&Engine, &Routers),
     ) {
         let senders = transmits.iter().map(|transmit| transmit.router);
-        let modest = senders.filter(|&id| engine.config(id).is_some_and(|config| !config.preempt));
+        let nopreempt =
+            senders.filter(|&id| engine.config(id).is_some_and(|config| !config.preempt));
         let routers = self.former.as_ref().unwrap_or(routers);
-        let places: Vec<usize> = modest.filter_map(|id| routers.place(id)).collect();
-        if !places.is_empty() {
-            self.put(ADVERTS, places.into_iter().map(|place| (place as u32, (place, now))));
+        let indexes: Vec<usize> = nopreempt.filter_map(|id| routers.index(id)).collect();
+        if !indexes.is_empty() {
+            self.put(ADVERTS, indexes.into_iter().map(|index| (index as u32, (index, now))));
         }
     }
 
@@ -152,7 +153,7 @@ impl Store {
         let mut changed: BTreeSet<RouterId> = events.filter_map(|event| event.router).collect();
         // Timestamps and sequence numbers skip ahead after a restart, so they need not be saved each time.
         self.unsaved_adverts = self.unsaved_adverts.saturating_add(transmits.len() as u32);
-        if self.unsaved_adverts >= KEEP_EVERY {
+        if self.unsaved_adverts >= SAVE_EVERY {
             self.unsaved_adverts = 0;
             let numbered = |id: &RouterId| {
                 let auth = engine.config(*id).map(|config| &config.auth);
@@ -169,7 +170,7 @@ impl Store {
 
     /// Starts a reload. Until [`Self::put_all`], routers are saved at their `former` indexes, and new ones not at all:
     /// they would overwrite others, and the next process would start with the former configuration.
-    pub(crate) fn hold_places(&mut self, former: Routers) {
+    pub(crate) fn freeze_indexes(&mut self, former: Routers) {
         self.former = Some(former);
     }
 
@@ -201,13 +202,13 @@ impl Store {
 
     /// Saves new records.
     pub(crate) fn add_records(&mut self, records: &[Record]) {
-        self.put(RECORDS, records.iter().map(|record| ((record.seq % LATEST) as u32, record)));
+        self.put(RECORDS, records.iter().map(|record| ((record.seq % MAX_RECORDS) as u32, record)));
     }
 
     /// Replaces all saved records with the latest of these.
     pub(crate) fn replace_records(&mut self, records: &Records) {
         self.store.truncate(RECORDS, 0);
-        self.add_records(&records.after(records.last_number().saturating_sub(LATEST)));
+        self.add_records(&records.after(records.last_number().saturating_sub(MAX_RECORDS)));
     }
 
     /// Changes the general data.
@@ -215,7 +216,7 @@ impl Store {
         let mut kept = self.kept.clone();
         change(&mut kept);
         if self.kept != kept {
-            self.put(KEPT, [(0, &kept)]);
+            self.put(GENERAL, [(0, &kept)]);
             self.kept = kept;
         }
     }
@@ -235,9 +236,9 @@ impl Store {
     /// Writes entries; it fails only when memory is exhausted, which is logged.
     fn put<T: Serialize>(&mut self, section: Section, entries: impl IntoIterator<Item = (u32, T)>) {
         let mut entries = entries.into_iter();
-        let put = entries.try_for_each(|(place, value)| {
+        let put = entries.try_for_each(|(index, value)| {
             let bytes = serde_json::to_vec(&value).map_err(io::Error::other)?;
-            self.store.put(section, place, &bytes)
+            self.store.put(section, index, &bytes)
         });
         if let Err(error) = put.and_then(|()| self.store.commit()) {
             log::warn!("state store: {error}");
@@ -251,14 +252,14 @@ fn saved<'a>(
     engine: &'a Engine,
     routers: &'a Routers,
 ) -> impl Iterator<Item = (usize, SavedRouter)> + 'a {
-    ids.into_iter().filter_map(|id| Some((routers.place(id)?, engine.save(id)?)))
+    ids.into_iter().filter_map(|id| Some((routers.index(id)?, engine.save(id)?)))
 }
 
 /// The saved routers, each with the time of its last advert.
 fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
     let mut routers: Vec<SavedRouter> = earlier.section(ROUTERS).filter_map(router_of).collect();
-    for (place, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
-        if let Some(last) = routers.get_mut(place).and_then(|it| it.last_advert.as_mut()) {
+    for (index, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
+        if let Some(last) = routers.get_mut(index).and_then(|it| it.last_advert.as_mut()) {
             *last = sent.max(*last);
         }
     }
@@ -276,7 +277,7 @@ fn router_of(bytes: &[u8]) -> Option<SavedRouter> {
 
 /// A router is saved at its events, and has none when only the reasons for its FAULT change. The engine would resume
 /// with outdated tracker states, also for other routers that track the same objects.
-fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
+fn refresh_trackers(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
     let latest: HashMap<_, _> =
         trackers.iter().map(|(kind, name, it)| ((*kind, name.as_str()), it.state)).collect();
     for router in routers {
@@ -355,10 +356,10 @@ mod tests {
     }
 
     #[test]
-    fn the_next_life_reads_what_the_last_one_kept() {
+    fn next_process_reads_what_was_saved() {
         let file = tempfile::tempfile().unwrap();
-        let (mut store, found) = Store::open(file.try_clone().unwrap()).unwrap();
-        assert!(!found.earlier && found.routers.is_empty());
+        let (mut store, previous) = Store::open(file.try_clone().unwrap()).unwrap();
+        assert!(!previous.earlier && previous.routers.is_empty());
         let routers =
             [router(1, State::Master), router(2, State::Backup), router(3, State::Backup)];
         store.put_routers(routers.into_iter().enumerate());
@@ -368,9 +369,9 @@ mod tests {
             kept.generation = 3;
             kept.fifos.push("/run/fifo".into());
         });
-        let (store, found) = Store::open(file).unwrap();
+        let (store, previous) = Store::open(file).unwrap();
         assert_eq!((store.kept().generation, store.kept().fifos.len()), (3, 1));
-        assert_eq!(found.routers, [router(1, State::Init), router(2, State::Backup)]);
+        assert_eq!(previous.routers, [router(1, State::Init), router(2, State::Backup)]);
     }
 
     #[test]
@@ -380,13 +381,13 @@ mod tests {
         let sent =
             |at: Option<u64>| SavedRouter { last_advert: at.map(Time), ..router(1, State::Master) };
         store.put_routers([Some(3), Some(3), Some(9), None].map(sent).into_iter().enumerate());
-        store.put(ADVERTS, (1..4).map(|place| (place, (place, Time(5)))));
-        let found = Store::open(file).unwrap().1;
-        assert_eq!(found.routers, [Some(3), Some(5), Some(9), None].map(sent));
+        store.put(ADVERTS, (1..4).map(|index| (index, (index, Time(5)))));
+        let previous = Store::open(file).unwrap().1;
+        assert_eq!(previous.routers, [Some(3), Some(5), Some(9), None].map(sent));
     }
 
     #[test]
-    fn a_router_that_a_reload_adds_overwrites_no_other() {
+    fn router_added_by_a_reload_overwrites_no_other() {
         let config = |vrids: &[u8]| {
             let routers = vrids.iter().map(|&vrid| {
                 let interface = vrrp::Interface { id: vrrp::InterfaceId(1), name: "eth0".into() };
@@ -401,7 +402,7 @@ mod tests {
         let (mut store, now) = (open().0, vrrp::Now::default());
         let mut engine = Engine::new(config(&[5]), now);
         store.put_all(&engine, &Routers::of(&engine));
-        store.hold_places(Routers::of(&engine));
+        store.freeze_indexes(Routers::of(&engine));
         engine.handle(vrrp::Input::Reload(Box::new(config(&[6, 5]))), now);
         let mut events = Vec::new();
         while let Some(output) = engine.poll_output() {
@@ -433,15 +434,15 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_records_survive_every_life() {
+    fn latest_records_survive_every_restart() {
         let file = tempfile::tempfile().unwrap();
         let mut seq = 0;
         for _ in 0..5 {
             let (mut store, _) = Store::open(file.try_clone().unwrap()).unwrap();
-            let found = store.records();
-            assert_eq!(found.last().map_or(0, |record| record.seq), seq);
-            assert!(found.windows(2).all(|pair| pair[0].seq + 1 == pair[1].seq));
-            assert!(found.len() as u64 >= seq.min(1900), "{}", found.len());
+            let previous = store.records();
+            assert_eq!(previous.last().map_or(0, |record| record.seq), seq);
+            assert!(previous.windows(2).all(|pair| pair[0].seq + 1 == pair[1].seq));
+            assert!(previous.len() as u64 >= seq.min(1900), "{}", previous.len());
             for _ in 0..1300 {
                 seq += 1;
                 store.add_records(&[record(seq)]);
@@ -455,13 +456,13 @@ mod tests {
         let stored = include_bytes!("../../../../tests/fixtures/release-0.2.0/failover.state");
         io::Write::write_all(&mut file, stored).unwrap();
         let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
-        let (store, found) = Store::open(file).unwrap();
-        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        let (store, previous) = Store::open(file).unwrap();
+        let routers: Vec<_> = previous.routers.iter().map(|it| (&*it.name, it.state)).collect();
         assert_eq!(routers, [("WEB", State::Backup)]);
         let drain = &json!(store.kept.drains)["drains"][0];
         assert_eq!(drain["endpoints"][0]["ip"], "198.51.100.100");
         assert_eq!(drain["progress"]["successor"], "198.51.100.12");
-        assert_eq!(json!([store.kept]), all::<Value>(&raw, KEPT).collect::<Value>());
+        assert_eq!(json!([store.kept]), all::<Value>(&raw, GENERAL).collect::<Value>());
     }
 
     #[test]
@@ -472,19 +473,19 @@ mod tests {
         io::Write::write_all(&mut file, stored).unwrap();
         let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
         let stored = |section| all::<Value>(&raw, section).collect::<Value>();
-        let (mut store, found) = Store::open(file).unwrap();
-        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        let (mut store, previous) = Store::open(file).unwrap();
+        let routers: Vec<_> = previous.routers.iter().map(|it| (&*it.name, it.state)).collect();
         assert_eq!((store.kept.generation, routers), (2, vec![("WEB", State::Master)]));
         let records = store.records();
-        assert_eq!((found.trackers.len(), found.sessions.len(), records.len()), (4, 1, 15));
+        assert_eq!((previous.trackers.len(), previous.sessions.len(), records.len()), (4, 1, 15));
 
         // Every field has kept its value.
         let mut routers = stored(ROUTERS);
         routers[0]["last_advert"] = stored(ADVERTS)[0][1].clone();
-        assert_eq!(json!(found.routers), routers);
-        assert_eq!(json!([store.kept]), stored(KEPT));
-        assert_eq!(json!([found.trackers]), stored(TRACKERS));
-        assert_eq!(json!([found.sessions]), stored(SESSIONS));
+        assert_eq!(json!(previous.routers), routers);
+        assert_eq!(json!([store.kept]), stored(GENERAL));
+        assert_eq!(json!([previous.trackers]), stored(TRACKERS));
+        assert_eq!(json!([previous.sessions]), stored(SESSIONS));
         assert_eq!(json!(records), stored(RECORDS));
     }
 }

@@ -27,16 +27,16 @@ const RETRY: Duration = Duration::from_secs(5);
 const RETRY_MISSING: Duration = Duration::from_secs(60);
 /// How long the role waits at exit for the daemons to stop. A busy kernel takes seconds, and no other process would
 /// stop them.
-const LAST_WAIT: Duration = Duration::from_secs(8);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a stop is retried if the kernel refuses it.
-const LAST_STOP: Duration = Duration::from_secs(1);
+const STOP_RETRY_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of attempts in that time.
-const LAST_TRIES: u32 = 10;
+const STOP_RETRIES: u32 = 10;
 /// Stack of the thread, bytes.
 const STACK: usize = 256 * 1024;
 
 /// The thread's last error, for `status`.
-type Trouble = Arc<Mutex<Option<String>>>;
+type SharedError = Arc<Mutex<Option<String>>>;
 
 /// Starts and stops the daemons with the instance's state.
 #[derive(Debug, Default)]
@@ -44,10 +44,10 @@ pub(crate) struct SyncDaemons {
     settings: Option<Settings>,
     thread: Option<Thread>,
     /// The last command to the thread; `None` initially, when it has nothing to do.
-    told: Option<SyncDaemon>,
+    last_sent: Option<SyncDaemon>,
     /// [`Thread::ended`] of a thread that is stopping.
     ending: Option<Receiver<()>>,
-    trouble: Trouble,
+    shared_error: SharedError,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -60,7 +60,7 @@ struct Settings {
 #[derive(Debug)]
 struct Thread {
     /// Sends the daemon that should run.
-    orders: Sender<Option<SyncDaemon>>,
+    commands: Sender<Option<SyncDaemon>>,
     /// Disconnected when the thread has ended.
     ended: Receiver<()>,
 }
@@ -72,19 +72,19 @@ impl SyncDaemons {
         match &self.settings {
             Some(_) if self.thread.is_none() => {
                 let namespace = model.global.ipvs_namespace().map(str::to_owned);
-                self.thread = start_thread(namespace, Arc::clone(&self.trouble));
+                self.thread = start_thread(namespace, Arc::clone(&self.shared_error));
             }
             Some(_) => {}
             None if belongs_to_the_balancer(model) => self.detach(),
-            None => self.tell(None),
+            None => self.send(None),
         }
     }
 
     /// Why the daemon does not run. This does not wait for the thread.
     pub(crate) fn notice(&self) -> Option<String> {
         self.settings.as_ref()?;
-        let trouble = self.trouble.try_lock().ok()?.clone()?;
-        Some(format!("lvs_sync_daemon is not running: {}", trouble.lines().next()?))
+        let shared_error = self.shared_error.try_lock().ok()?.clone()?;
+        Some(format!("lvs_sync_daemon is not running: {}", shared_error.lines().next()?))
     }
 
     /// The instance to follow, if any.
@@ -96,35 +96,35 @@ impl SyncDaemons {
     fn follow(&mut self, holds: bool) {
         let Some(settings) = &self.settings else { return };
         let role = if holds { SyncRole::Master } else { SyncRole::Backup };
-        self.tell(Some(SyncDaemon { role, ..settings.master.clone() }));
+        self.send(Some(SyncDaemon { role, ..settings.master.clone() }));
     }
 
     /// Sends the desired daemon to the thread, without waiting.
-    fn tell(&mut self, wanted: Option<SyncDaemon>) {
+    fn send(&mut self, wanted: Option<SyncDaemon>) {
         let Some(thread) = &self.thread else { return };
-        if self.told != wanted {
+        if self.last_sent != wanted {
             // If the thread has died there is nothing to do.
-            let _ = thread.orders.send(wanted.clone());
-            self.told = wanted;
+            let _ = thread.commands.send(wanted.clone());
+            self.last_sent = wanted;
         }
     }
 
     /// Starts to stop the daemons; [`Self::await_end`] waits for that.
     pub(crate) fn stop(&mut self) {
-        if let Some(Thread { orders, ended }) = self.thread.take() {
+        if let Some(Thread { commands, ended }) = self.thread.take() {
             // Without settings, ours are already stopped, and a running daemon belongs to another program.
             if self.settings.is_some() {
-                let _ = orders.send(None);
+                let _ = commands.send(None);
             }
             self.ending = Some(ended);
         }
-        self.told = None;
+        self.last_sent = None;
     }
 
     /// Waits until the daemons have stopped.
     pub(crate) fn await_end(&mut self) {
         let Some(ended) = self.ending.take() else { return };
-        if ended.recv_timeout(LAST_WAIT) == Err(RecvTimeoutError::Timeout) {
+        if ended.recv_timeout(EXIT_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             log::warn!("lvs_sync_daemon: the kernel has not stopped it yet");
         }
     }
@@ -132,7 +132,7 @@ impl SyncDaemons {
     /// Stops managing the daemons.
     fn detach(&mut self) {
         self.thread = None;
-        self.told = None;
+        self.last_sent = None;
     }
 }
 
@@ -177,18 +177,18 @@ pub(crate) fn open_ipvs(namespace: Option<&str>, loads_module: bool) -> Result<I
     })?
 }
 
-fn start_thread(namespace: Option<String>, trouble: Trouble) -> Option<Thread> {
-    let (orders, inbox) = mpsc::channel();
+fn start_thread(namespace: Option<String>, shared_error: SharedError) -> Option<Thread> {
+    let (commands, inbox) = mpsc::channel();
     let (end, ended) = mpsc::channel();
     let body = move || {
         // Dropped when the thread ends for any reason.
         let _end: Sender<()> = end;
-        let keeper = Reconciler::new(|| open_ipvs(namespace.as_deref(), true));
-        Reconciler { trouble, ..keeper }.run(&inbox);
+        let reconciler = Reconciler::new(|| open_ipvs(namespace.as_deref(), true));
+        Reconciler { shared_error, ..reconciler }.run(&inbox);
     };
     let thread = std::thread::Builder::new().name("sync-daemon".into()).stack_size(STACK);
     match thread.spawn(body) {
-        Ok(_) => Some(Thread { orders, ended }),
+        Ok(_) => Some(Thread { commands, ended }),
         Err(error) => {
             log::error!("lvs_sync_daemon is not running: {error}");
             None
@@ -202,8 +202,8 @@ struct Reconciler<K, O> {
     kernel: Option<K>,
     interface: SyncInterface,
     /// The last error, so that it is logged once.
-    complaint: Option<String>,
-    trouble: Trouble,
+    last_error: Option<String>,
+    shared_error: SharedError,
 }
 
 impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
@@ -212,8 +212,8 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
             open,
             kernel: None,
             interface: SyncInterface::default(),
-            complaint: None,
-            trouble: Trouble::default(),
+            last_error: None,
+            shared_error: SharedError::default(),
         }
     }
 
@@ -225,9 +225,9 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
             while let Ok(newer) = inbox.try_recv() {
                 wanted = newer;
             }
-            let pause = self.establish(wanted.as_ref());
-            if let Ok(mut trouble) = self.trouble.lock() {
-                trouble.clone_from(&self.complaint);
+            let pause = self.reconcile(wanted.as_ref());
+            if let Ok(mut shared_error) = self.shared_error.lock() {
+                shared_error.clone_from(&self.last_error);
             }
             let next = match pause {
                 None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -238,9 +238,9 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
                     // No other process will do this: retry if a daemon does not stop.
-                    let mut tries = LAST_TRIES;
-                    while wanted.is_none() && tries > 0 && self.establish(None).is_some() {
-                        std::thread::sleep(LAST_STOP / LAST_TRIES);
+                    let mut tries = STOP_RETRIES;
+                    while wanted.is_none() && tries > 0 && self.reconcile(None).is_some() {
+                        std::thread::sleep(STOP_RETRY_TIME / STOP_RETRIES);
                         tries -= 1;
                     }
                     return;
@@ -250,7 +250,7 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
     }
 
     /// Applies the desired state; returns when to check again, if at all.
-    fn establish(&mut self, wanted: Option<&SyncDaemon>) -> Option<Duration> {
+    fn reconcile(&mut self, wanted: Option<&SyncDaemon>) -> Option<Duration> {
         let mut kernel = match self.kernel.take() {
             Some(kernel) => kernel,
             None => match (self.open)() {
@@ -258,7 +258,7 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
                 // A missing daemon need not be stopped.
                 Err(error) if error.is_missing() && wanted.is_none() => return None,
                 Err(error) => {
-                    self.complain(format!("{error}\n  hint: {}", error.remedy()));
+                    self.log_error(format!("{error}\n  hint: {}", error.remedy()));
                     return Some(if error.is_missing() { RETRY_MISSING } else { RETRY });
                 }
             },
@@ -266,29 +266,29 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
         match adjust(&mut kernel, &mut self.interface, wanted) {
             Ok(done) => {
                 self.kernel = Some(kernel);
-                self.complaint = None;
+                self.last_error = None;
                 for request in done {
                     log::info!("lvs_sync_daemon: {request}");
                 }
                 wanted.map(|_| CHECK_INTERVAL)
             }
             // Open a new socket next time: the netlink family id may have changed.
-            Err(complaint) => {
-                self.complain(complaint);
+            Err(last_error) => {
+                self.log_error(last_error);
                 Some(RETRY)
             }
         }
     }
 
-    fn complain(&mut self, text: String) {
-        if self.complaint.as_ref() != Some(&text) {
+    fn log_error(&mut self, text: String) {
+        if self.last_error.as_ref() != Some(&text) {
             for (n, line) in text.lines().enumerate() {
                 log::warn!(
                     "{}{line}",
                     if n == 0 { "lvs_sync_daemon is not running: " } else { "" }
                 );
             }
-            self.complaint = Some(text);
+            self.last_error = Some(text);
         }
     }
 }

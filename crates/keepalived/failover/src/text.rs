@@ -48,7 +48,7 @@ pub(crate) fn route(route: &Route) -> String {
         0 => "default".to_owned(),
         _ => network(route.destination),
     };
-    let way = |hop: &NextHop| {
+    let next_hop = |hop: &NextHop| {
         let gateway =
             hop.gateway.map(|ip| (if ip.is_ipv4() { "via inet" } else { "via inet6" }, ip));
         words([
@@ -63,14 +63,15 @@ pub(crate) fn route(route: &Route) -> String {
         let lock = if route.metrics.locked.contains(&Metric::Mtu) { "lock " } else { "" };
         format!("mtu {lock}{mtu}")
     });
-    let several = several.iter().map(|hop| format!("nexthop {} weight {}", way(hop), hop.weight));
+    let several =
+        several.iter().map(|hop| format!("nexthop {} weight {}", next_hop(hop), hop.weight));
     words(
         [
             Some(mode.to_owned()),
             flag(route.kind.word(), route.kind != RouteKind::Unicast),
             Some(destination),
             option("from", route.source.map(network)),
-            only.first().map(|hop| way(hop)),
+            only.first().map(|hop| next_hop(hop)),
             option("src", route.prefsrc),
             (route.tos != 0).then(|| format!("tos {:#x}", route.tos)),
             option("table", Some(route.table).filter(|table| *table != 0)),

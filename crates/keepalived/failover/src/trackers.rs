@@ -19,7 +19,7 @@ pub(crate) struct TrackerStatus {
     pub(crate) since: Timestamp,
     /// Details of the last failure.
     pub(crate) failure: String,
-    /// When it changed in the last [`LATELY`], oldest first.
+    /// When it changed in the last [`CHANGE_WINDOW`], oldest first.
     changes: VecDeque<Timestamp>,
     /// A running proxy could not serve this part, which has been down since.
     is_doubted: bool,
@@ -41,14 +41,14 @@ pub(crate) struct Observation {
 }
 
 /// Microseconds for which changes are counted.
-const LATELY: u64 = 600_000_000;
+const CHANGE_WINDOW: u64 = 600_000_000;
 /// Maximum number of changes that are counted.
-const COUNTED: usize = 100;
+const MAX_CHANGES: usize = 100;
 
 impl TrackerStatus {
     /// The times of its changes in the last ten minutes.
     pub(crate) fn changes(&self, now: Timestamp) -> Vec<Timestamp> {
-        let recent = |at: &&Timestamp| now.micros.saturating_sub(at.micros) < LATELY;
+        let recent = |at: &&Timestamp| now.micros.saturating_sub(at.micros) < CHANGE_WINDOW;
         self.changes.iter().filter(recent).copied().collect()
     }
 }
@@ -59,7 +59,7 @@ pub(crate) type SavedTrackers = Vec<(TrackKind, String, TrackerStatus)>;
 /// The last state of each tracked object.
 #[derive(Debug, Default)]
 pub(crate) struct Trackers {
-    facts: HashMap<(TrackKind, String), TrackerStatus>,
+    statuses: HashMap<(TrackKind, String), TrackerStatus>,
     /// The last line of each script's output. It may contain secrets, so it is not saved.
     outputs: HashMap<String, String>,
     /// Changed since they were saved.
@@ -68,18 +68,18 @@ pub(crate) struct Trackers {
 
 impl Trackers {
     /// Takes over the states of an earlier process.
-    pub(crate) fn recall(kept: SavedTrackers) -> Self {
-        let recall = |(kind, name, mut fact): (TrackKind, String, TrackerStatus)| {
+    pub(crate) fn resume(saved: SavedTrackers) -> Self {
+        let entry = |(kind, name, mut status): (TrackKind, String, TrackerStatus)| {
             if kind == TrackKind::Script {
                 // Earlier versions appended the script's output.
-                for text in [&mut fact.detail, &mut fact.failure] {
+                for text in [&mut status.detail, &mut status.failure] {
                     text.truncate(text.find(": ").unwrap_or(text.len()));
                 }
             }
-            ((kind, name), fact)
+            ((kind, name), status)
         };
-        let facts = kept.into_iter().map(recall).collect();
-        Self { facts, ..Self::default() }
+        let statuses = saved.into_iter().map(entry).collect();
+        Self { statuses, ..Self::default() }
     }
 
     /// Sets the state of an object. A planned stop (`is_stopped`) is no failure. Neither it nor an unknown state, as
@@ -92,7 +92,7 @@ impl Trackers {
         now: Timestamp,
     ) {
         let key = (kind, name.to_owned());
-        let old = self.facts.remove(&key);
+        let old = self.statuses.remove(&key);
         let same = old.as_ref().filter(|old| old.state == state).map(|old| old.since);
         let is_first = old.as_ref().is_none_or(|old| old.state == TrackerState::Unknown);
         let is_doubted = same.is_some() && old.as_ref().is_some_and(|old| old.is_doubted);
@@ -104,10 +104,10 @@ impl Trackers {
         let is_expected = is_first || was_planned || is_stopped || state == TrackerState::Unknown;
         if same.is_none() && !is_expected {
             changes.push_back(now);
-            changes.drain(..changes.len().saturating_sub(COUNTED));
+            changes.drain(..changes.len().saturating_sub(MAX_CHANGES));
         }
         let since = same.unwrap_or(now);
-        let fact = TrackerStatus {
+        let status = TrackerStatus {
             state,
             detail,
             since,
@@ -117,26 +117,26 @@ impl Trackers {
             is_stopped,
             is_change_planned,
         };
-        self.facts.insert(key, fact);
+        self.statuses.insert(key, status);
         self.unsaved = true;
     }
 
     /// Records that a running proxy cannot serve this part. The mark lasts while the part is down for any reason.
-    pub(crate) fn doubt(&mut self, part: &str) {
-        if let Some(fact) = self.facts.get_mut(&(TrackKind::Proxy, part.to_owned())) {
-            fact.is_doubted = true;
+    pub(crate) fn mark_unservable(&mut self, part: &str) {
+        if let Some(status) = self.statuses.get_mut(&(TrackKind::Proxy, part.to_owned())) {
+            status.is_doubted = true;
             self.unsaved = true;
         }
     }
 
-    /// The names of the parts that [`Self::doubt`] has marked.
-    pub(crate) fn doubted_parts(&self) -> HashSet<String> {
-        let doubted = self.iter().filter(|(_, _, fact)| fact.is_doubted);
-        doubted.map(|(_, name, _)| name.to_owned()).collect()
+    /// The names of the parts that [`Self::mark_unservable`] has marked.
+    pub(crate) fn unservable_parts(&self) -> HashSet<String> {
+        let marked = self.iter().filter(|(_, _, status)| status.is_doubted);
+        marked.map(|(_, name, _)| name.to_owned()).collect()
     }
 
     /// Sets the last line of a script's output.
-    pub(crate) fn note_output(&mut self, script: String, line: String) {
+    pub(crate) fn set_output(&mut self, script: String, line: String) {
         self.outputs.insert(script, line);
     }
 
@@ -168,20 +168,20 @@ impl Trackers {
             .filter(|now| {
                 old.scripts.iter().any(|it| it.name == now.name && it.command != now.command)
             })
-            .filter(|it| !means_the_same(models, &it.name, |tracks| &tracks.scripts))
+            .filter(|it| !has_same_meaning(models, &it.name, |tracks| &tracks.scripts))
             .map(|it| (TrackKind::Script, it.name.clone()));
         let files = (new.files.iter())
             .filter(|now| old.files.iter().any(|it| it.name == now.name && it.path != now.path))
-            .filter(|it| !means_the_same(models, &it.name.text, |tracks| &tracks.files))
+            .filter(|it| !has_same_meaning(models, &it.name.text, |tracks| &tracks.files))
             .map(|it| (TrackKind::File, it.name.text.clone()));
         let processes = (new.processes.iter())
             .filter(|now| old.processes.iter().any(|it| it.name == now.name && it != *now))
-            .filter(|it| !means_the_same(models, &it.name.text, |tracks| &tracks.processes))
+            .filter(|it| !has_same_meaning(models, &it.name.text, |tracks| &tracks.processes))
             .map(|it| (TrackKind::Process, it.name.text.clone()));
         for key in scripts.clone().chain(files).chain(processes) {
-            if let Some(fact) = self.facts.get_mut(&key) {
-                fact.state = TrackerState::Unknown;
-                fact.detail.clear();
+            if let Some(status) = self.statuses.get_mut(&key) {
+                status.state = TrackerState::Unknown;
+                status.detail.clear();
                 self.unsaved = true;
             }
         }
@@ -197,19 +197,24 @@ impl Trackers {
         models: [&Model; 2],
     ) {
         let replaced = replaced_scripts(models);
-        for heir in new.iter().filter(|new| old.iter().all(|old| old.name != new.name)) {
-            let ScriptCommand { program, args, .. } = &heir.command;
+        for successor in new.iter().filter(|new| old.iter().all(|old| old.name != new.name)) {
+            let ScriptCommand { program, args, .. } = &successor.command;
             let before = (old.iter())
                 .filter(|it| it.command.program == *program && it.command.args == *args)
-                .filter(|it| replaced.contains(&(it.name.as_str(), heir.name.as_str())))
+                .filter(|it| replaced.contains(&(it.name.as_str(), successor.name.as_str())))
                 .filter_map(|it| Some((it, self.get(TrackKind::Script, &it.name)?)))
-                .max_by_key(|(it, fact)| {
-                    let counts_alike = (it.rise, it.fall) == (heir.rise, heir.fall);
-                    let is_up = fact.state == TrackerState::Up;
-                    (it.command == heir.command, it.timeout == heir.timeout, counts_alike, is_up)
+                .max_by_key(|(it, status)| {
+                    let same_counts = (it.rise, it.fall) == (successor.rise, successor.fall);
+                    let is_up = status.state == TrackerState::Up;
+                    (
+                        it.command == successor.command,
+                        it.timeout == successor.timeout,
+                        same_counts,
+                        is_up,
+                    )
                 });
-            if let Some(fact) = before.map(|(_, fact)| fact.clone()) {
-                self.facts.insert((TrackKind::Script, heir.name.clone()), fact);
+            if let Some(status) = before.map(|(_, status)| status.clone()) {
+                self.statuses.insert((TrackKind::Script, successor.name.clone()), status);
             }
         }
     }
@@ -222,10 +227,10 @@ impl Trackers {
         name: impl Fn(&T) -> &str,
         is_same: impl Fn(&T, &T) -> bool,
     ) {
-        for heir in new.iter().filter(|new| old.iter().all(|old| name(old) != name(new))) {
-            let before = old.iter().find(|old| is_same(old, heir));
-            if let Some(fact) = before.and_then(|old| self.get(kind, name(old))).cloned() {
-                self.facts.insert((kind, name(heir).to_owned()), fact);
+        for successor in new.iter().filter(|new| old.iter().all(|old| name(old) != name(new))) {
+            let before = old.iter().find(|old| is_same(old, successor));
+            if let Some(status) = before.and_then(|old| self.get(kind, name(old))).cloned() {
+                self.statuses.insert((kind, name(successor).to_owned()), status);
             }
         }
     }
@@ -243,40 +248,41 @@ impl Trackers {
             .chain(plan.sessions.iter().map(|it| (TrackKind::Bfd, &*it.name)))
             .chain(plan.interfaces.iter().map(|(it, _)| (TrackKind::Interface, it.as_str())))
             .collect();
-        self.facts.retain(|(kind, name), _| tracked.contains(&(*kind, name.as_str())));
+        self.statuses.retain(|(kind, name), _| tracked.contains(&(*kind, name.as_str())));
         self.outputs.retain(|name, _| tracked.contains(&(TrackKind::Script, name.as_str())));
         self.unsaved = true;
     }
 
     pub(crate) fn get(&self, kind: TrackKind, name: &str) -> Option<&TrackerStatus> {
-        self.facts.get(&(kind, name.to_owned()))
+        self.statuses.get(&(kind, name.to_owned()))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TrackKind, &str, &TrackerStatus)> {
-        self.facts.iter().map(|((kind, name), fact)| (*kind, name.as_str(), fact))
+        self.statuses.iter().map(|((kind, name), status)| (*kind, name.as_str(), status))
     }
 
     /// All objects, if they have changed since the last call.
-    pub(crate) fn unsaved(&mut self) -> Option<SavedTrackers> {
-        let all = self.facts.iter();
-        std::mem::take(&mut self.unsaved)
-            .then(|| all.map(|((kind, name), fact)| (*kind, name.clone(), fact.clone())).collect())
+    pub(crate) fn take_unsaved(&mut self) -> Option<SavedTrackers> {
+        let all = self.statuses.iter();
+        std::mem::take(&mut self.unsaved).then(|| {
+            all.map(|((kind, name), status)| (*kind, name.clone(), status.clone())).collect()
+        })
     }
 
     /// The states that the worker starts with.
-    pub(crate) fn known_to_the_worker(&self) -> KnownTrackers {
+    pub(crate) fn worker_states(&self) -> KnownTrackers {
         use TrackKind::{File, Process, Proxy, Script};
         let of_worker = |kind| matches!(kind, Script | File | Process | Proxy);
         let is_result = |state| !matches!(state, TrackerState::Unknown | TrackerState::Absent);
         self.iter()
-            .filter(|(kind, _, fact)| of_worker(*kind) && is_result(fact.state))
-            .map(|(kind, name, fact)| (TrackerId { kind, name: name.to_owned() }, fact.state))
+            .filter(|(kind, _, status)| of_worker(*kind) && is_result(status.state))
+            .map(|(kind, name, status)| (TrackerId { kind, name: name.to_owned() }, status.state))
             .collect()
     }
 }
 
 /// Whether some user of an object still interprets it as before: not reversed, and not with FAULT instead of a weight.
-fn means_the_same(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracked]) -> bool {
+fn has_same_meaning(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracked]) -> bool {
     let [old, new] = models.map(|model| {
         let lines = model.tracks().flat_map(list).filter(|it| it.name.text == name);
         lines.map(|it| it.weight).collect::<HashSet<_>>()
@@ -288,7 +294,7 @@ fn means_the_same(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracke
 
 /// A user of scripts, identified in a way that is stable over reloads.
 #[derive(PartialEq, Eq, Hash)]
-enum Dependent<'a> {
+enum ScriptUser<'a> {
     /// Its interface, family and VRID.
     Router(Option<&'a str>, Family, u8),
     Announcement(&'a str),
@@ -296,31 +302,31 @@ enum Dependent<'a> {
 
 /// Pairs of script names, where an instance has stopped tracking the first and started to track the second.
 fn replaced_scripts(models: [&Model; 2]) -> HashSet<(&str, &str)> {
-    let [old, new] = models.map(scripts_by_dependent);
+    let [old, new] = models.map(scripts_by_user);
     let mut pairs = HashSet::new();
-    for (before, now) in old.iter().filter_map(|(who, before)| Some((before, new.get(who)?))) {
-        for &gone in before.difference(now) {
-            pairs.extend(now.difference(before).map(|&come| (gone, come)));
+    for (before, now) in old.iter().filter_map(|(user, before)| Some((before, new.get(user)?))) {
+        for &removed in before.difference(now) {
+            pairs.extend(now.difference(before).map(|&added| (removed, added)));
         }
     }
     pairs
 }
 
 /// The scripts of a sync group count for its members.
-fn scripts_by_dependent(model: &Model) -> HashMap<Dependent<'_>, HashSet<&str>> {
+fn scripts_by_user(model: &Model) -> HashMap<ScriptUser<'_>, HashSet<&str>> {
     let groups: HashMap<&str, &Tracks> = (model.sync_groups.iter())
         .flat_map(|group| group.members.iter().map(|member| (member.text.as_str(), &group.tracks)))
         .collect();
     let routers = model.vrrp.iter().map(|it| {
-        let who = Dependent::Router(it.interface.as_deref(), it.family, it.vrid.get());
-        (who, &it.tracks, groups.get(it.name.text.as_str()).copied())
+        let user = ScriptUser::Router(it.interface.as_deref(), it.family, it.vrid.get());
+        (user, &it.tracks, groups.get(it.name.text.as_str()).copied())
     });
     let announcements =
-        model.announcements.iter().map(|it| (Dependent::Announcement(&it.name), &it.tracks, None));
+        model.announcements.iter().map(|it| (ScriptUser::Announcement(&it.name), &it.tracks, None));
     let mut all: HashMap<_, HashSet<&str>> = HashMap::new();
-    for (who, own, of_group) in routers.chain(announcements) {
+    for (user, own, of_group) in routers.chain(announcements) {
         let scripts = of_group.into_iter().chain([own]).flat_map(|tracks| &tracks.scripts);
-        all.entry(who).or_default().extend(scripts.map(|it| it.name.text.as_str()));
+        all.entry(user).or_default().extend(scripts.map(|it| it.name.text.as_str()));
     }
     all
 }
@@ -344,10 +350,10 @@ mod tests {
             for &(state, is_stopped) in [(Up, false)].iter().chain(results) {
                 let observation = Observation { is_stopped, ..observed(state) };
                 trackers.set(TrackKind::Proxy, "haproxy", observation, now);
-                trackers = Trackers::recall(trackers.unsaved().unwrap());
+                trackers = Trackers::resume(trackers.take_unsaved().unwrap());
             }
-            let fact = trackers.get(TrackKind::Proxy, "haproxy").unwrap();
-            (fact.changes(now).len(), !fact.failure.is_empty())
+            let status = trackers.get(TrackKind::Proxy, "haproxy").unwrap();
+            (status.changes(now).len(), !status.failure.is_empty())
         };
         assert_eq!(after(&[(Down, true), (Down, true), (Up, false)]), (0, false));
         assert_eq!(after(&[(Unknown, false), (Up, false)]), (0, false));
@@ -359,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_another_file_is_not_judged_by_the_opposite_rule() {
+    fn value_of_another_file_is_reset_if_the_weight_is_reversed() {
         let model = |path: &str, rule: &str| {
             let text = format!(
                 "track_file f {{\n file {path}\n}}\nvrrp_instance A {{\n interface eth0
@@ -389,18 +395,18 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_is_saved_and_lasts_until_the_part_is_up() {
+    fn unservable_mark_is_saved_and_lasts_until_the_part_is_up() {
         const PART: &str = "backend app";
         let now = role::timestamp(std::time::Duration::ZERO);
         let mut trackers = Trackers::default();
         trackers.set(TrackKind::Proxy, PART, observed(TrackerState::Down), now);
-        trackers.doubt(PART);
+        trackers.mark_unservable(PART);
         for (state, is_doubted) in
             [(TrackerState::Down, true), (TrackerState::Up, false), (TrackerState::Down, false)]
         {
             trackers.set(TrackKind::Proxy, PART, observed(state), now);
-            trackers = Trackers::recall(trackers.unsaved().unwrap());
-            assert_eq!(trackers.doubted_parts().contains(PART), is_doubted);
+            trackers = Trackers::resume(trackers.take_unsaved().unwrap());
+            assert_eq!(trackers.unservable_parts().contains(PART), is_doubted);
         }
     }
 }

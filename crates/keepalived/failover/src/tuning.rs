@@ -10,24 +10,24 @@ use sys::sched;
 #[derive(Debug, Default)]
 pub(crate) struct Tuning {
     /// Maximum priority that late timers can cause; 0: none.
-    most: u8,
+    max_priority: u8,
     /// `min_auto_priority_delay`.
     tolerated: Duration,
     /// What [`Self::apply`] has set.
     process: ProcessTuning,
-    /// The priority that [`Self::be_punctual`] was called with.
-    punctual: Option<u8>,
+    /// The priority that [`Self::request_realtime`] was called with.
+    requested: Option<u8>,
 }
 
 impl Tuning {
     /// Applies the configured scheduling to the calling thread, at the start and at each reload.
     pub(crate) fn apply(&mut self, global: &Global) {
-        self.most = u8::try_from(global.max_auto_priority).unwrap_or(0);
+        self.max_priority = u8::try_from(global.max_auto_priority).unwrap_or(0);
         self.tolerated = global.min_auto_priority_delay;
         let mut process = global.vrrp_process.clone();
-        // The limit kills the process, and was not meant for the priority that [`Self::be_punctual`] sets implicitly.
-        let is_asked = process.rt_priority.is_some() || self.most > 0;
-        process.rlimit_rttime = process.rlimit_rttime.filter(|_| is_asked);
+        // The limit kills the process, and was not meant for the priority that [`Self::request_realtime`] sets implicitly.
+        let is_configured = process.rt_priority.is_some() || self.max_priority > 0;
+        process.rlimit_rttime = process.rlimit_rttime.filter(|_| is_configured);
         if process == self.process {
             return;
         }
@@ -35,16 +35,16 @@ impl Tuning {
         self.process.rt_priority = sched::realtime();
         role::apply_scheduling(&self.process, &process, "vrrp");
         self.process = process;
-        if let Some(priority) = self.punctual.take() {
-            self.be_punctual(priority);
+        if let Some(priority) = self.requested.take() {
+            self.request_realtime(priority);
         }
     }
 
     /// Sets this real-time priority, because timers of tens of milliseconds now matter. It has no effect if the thread
     /// already has one, lacks the permission, or the configuration conflicts with it.
-    pub(crate) fn be_punctual(&mut self, priority: u8) {
+    pub(crate) fn request_realtime(&mut self, priority: u8) {
         let is_unwanted = self.process.nice > 0 || self.process.rlimit_rttime.is_some();
-        if self.punctual.replace(priority).is_none()
+        if self.requested.replace(priority).is_none()
             && !is_unwanted
             && sched::realtime().is_none()
             && let Err(error) = sched::set_realtime(priority)
@@ -54,19 +54,19 @@ impl Tuning {
     }
 
     /// Reports a late timer, which raises the priority by one.
-    pub(crate) fn late_by(&mut self, late: Duration) {
-        if self.most == 0 || late < self.tolerated {
+    pub(crate) fn handle_late_timer(&mut self, late: Duration) {
+        if self.max_priority == 0 || late < self.tolerated {
             return;
         }
         let next = sched::realtime().unwrap_or(0).saturating_add(1);
-        if next > self.most {
+        if next > self.max_priority {
             return;
         }
         match sched::set_realtime(next) {
             Ok(()) => log::warn!("a timer was {late:.1?} late; real-time priority is now {next}"),
             Err(error) => {
                 log::warn!("a timer was {late:.1?} late; real-time priority {next}: {error}");
-                self.most = 0;
+                self.max_priority = 0;
             }
         }
     }

@@ -22,7 +22,7 @@ const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
 /// The kernel uses the maximum of this and an interface's own `rp_filter`.
 const ALL_FILTER: &str = "net/ipv4/conf/all/rp_filter";
 /// Settings that the parent of an IPv4 VMAC needs.
-const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
+const PARENT_SETTINGS: [&str; 2] = ["arp_ignore", "arp_filter"];
 
 /// A change of a kernel setting.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ struct Setting {
 pub(crate) struct Devices {
     created: BTreeSet<String>,
     /// The interfaces on which this process has enabled IPv6, each with its parent.
-    with_ipv6: HashMap<String, ipv6::Below>,
+    with_ipv6: HashMap<String, ipv6::Parent>,
     /// Those on which IPv6 stays off, with the error message: the kernel refuses, or the parent has lost it too.
     pub(crate) refused_ipv6: BTreeMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
@@ -50,12 +50,12 @@ pub(crate) struct Devices {
     /// Settings that failed for lack of descriptors or memory.
     postponed: Vec<Setting>,
     /// Failures to create or remove interfaces.
-    troubles: Vec<String>,
+    errors: Vec<String>,
     /// Whether `disable_local_igmp` is applied.
     is_igmp_off: bool,
     /// The VMACs that ignore announcements, each with the router that waits for a successor; `None` if that was in an
     /// earlier process.
-    deaf: HashMap<String, Option<RouterId>>,
+    ignoring_garp: HashMap<String, Option<RouterId>>,
 }
 
 impl Devices {
@@ -74,29 +74,30 @@ impl Devices {
 
     /// Lets the VMACs that we created keep their generated names in a new configuration.
     pub(crate) fn keep_names(&self, model: &mut Model, kernel: &KernelState) {
-        let made: Vec<&str> = self.created.iter().map(String::as_str).collect();
+        let managed: Vec<&str> = self.created.iter().map(String::as_str).collect();
         let is = |device: &Device<'_>, name: &str| {
             let links = kernel.link(name).zip(kernel.link(device.parent));
             links.is_some_and(|(link, parent)| device.is(link, parent))
         };
-        let names = names::kept(model, &made, is);
+        let names = names::kept(model, &managed, is);
         names::change(model, &names);
     }
 
     /// Prepares for a new configuration. An interface gets another name if a foreign one has the configured name, and
     /// leftover VMACs of a killed process are removed.
-    pub(crate) fn settle(&mut self, model: &mut Model, kernel: &mut KernelState) {
+    pub(crate) fn prepare(&mut self, model: &mut Model, kernel: &mut KernelState) {
         kernel.set_foreign(HashSet::new());
         self.keep_names(model, kernel);
         let devices = wanted(model);
-        let is_left = |link: &&Link| {
+        let is_leftover = |link: &&Link| {
             let blocks = |device: &Device<'_>| {
                 let parent = kernel.link(device.parent);
                 parent.is_some_and(|parent| device.is_blocked_by(link, parent, &devices))
             };
-            !self.made(&link.name) && devices.iter().any(blocks)
+            !self.is_managed(&link.name) && devices.iter().any(blocks)
         };
-        let left: Vec<String> = kernel.links().filter(is_left).map(|it| it.name.clone()).collect();
+        let left: Vec<String> =
+            kernel.links().filter(is_leftover).map(|it| it.name.clone()).collect();
         for name in &left {
             log::warn!(
                 "removing {name}: its MAC address and parent interface show that it is a leftover VMAC"
@@ -106,7 +107,7 @@ impl Devices {
         let is_foreign = |device: &Device<'_>, name: &str| {
             kernel.link(name).is_some_and(|link| !self.owns(device, link, kernel))
         };
-        let names = names::instead(&devices, is_foreign);
+        let names = names::replace_taken(&devices, is_foreign);
         for (old, new) in &names {
             log::warn!(
                 "the interface name {old} is in use: the virtual router's interface is named {new}"
@@ -118,7 +119,7 @@ impl Devices {
     /// Whether we may use or replace an interface: it matches the configuration, or we created it.
     fn owns(&self, device: &Device<'_>, link: &Link, kernel: &KernelState) -> bool {
         let is_upper = matches!(link.kind, LinkKind::Macvlan | LinkKind::Ipvlan);
-        is_upper && self.made(&link.name)
+        is_upper && self.is_managed(&link.name)
             || kernel.link(device.parent).is_some_and(|parent| device.is(link, parent))
     }
 
@@ -126,15 +127,15 @@ impl Devices {
     /// kernel refuses.
     pub(crate) fn create(&mut self, model: &Model, kernel: &mut KernelState) -> bool {
         self.local_igmp(model.global.disable_local_igmp);
-        let before = std::mem::take(&mut self.troubles);
+        let before = std::mem::take(&mut self.errors);
         kernel.set_foreign(HashSet::new());
         let mut created = Vec::new();
         let devices = wanted(model);
         for device in &devices {
-            match self.provide(device, &devices, kernel) {
+            match self.ensure(device, &devices, kernel) {
                 Ok(is_new) => created.extend(is_new.then_some(device.name)),
                 Err(error) => {
-                    self.troubles.push(format!("{} on {}: {error}", device.name, device.parent));
+                    self.errors.push(format!("{} on {}: {error}", device.name, device.parent));
                 }
             }
         }
@@ -143,24 +144,24 @@ impl Devices {
         if !created.is_empty()
             && let Err(error) = kernel.read_links(&created)
         {
-            self.troubles.push(format!("netlink: {error}"));
+            self.errors.push(format!("netlink: {error}"));
         }
         let is_foreign = |device: &&Device<'_>| {
             let parent = kernel.link(device.parent);
-            let is_it = |link| parent.is_some_and(|parent| device.is(link, parent));
-            kernel.link(device.name).is_some_and(|link| !is_it(link))
+            let is_match = |link| parent.is_some_and(|parent| device.is(link, parent));
+            kernel.link(device.name).is_some_and(|link| !is_match(link))
         };
         let foreign = devices.iter().filter(is_foreign).map(|device| device.name.to_owned());
         let foreign = foreign.collect();
         kernel.set_foreign(foreign);
-        for trouble in self.troubles.iter().filter(|trouble| !before.contains(trouble)) {
-            log::warn!("{trouble}");
+        for error in self.errors.iter().filter(|error| !before.contains(error)) {
+            log::warn!("{error}");
         }
-        self.troubles.is_empty()
+        self.errors.is_empty()
     }
 
     /// Creates an interface if it is missing and can exist. Returns whether it did.
-    fn provide(
+    fn ensure(
         &mut self,
         device: &Device<'_>,
         wanted: &[Device<'_>],
@@ -173,16 +174,18 @@ impl Devices {
         let Some(parent) = kernel.link(device.parent).cloned() else { return Ok(false) };
         let master = parent.master.and_then(|index| kernel.link_at(index));
         let vrf = master.filter(|it| it.vrf_table().is_some()).map(|it| it.index);
-        if let Some(there) = kernel.link(device.name) {
-            if !self.owns(device, there, kernel) {
+        if let Some(existing) = kernel.link(device.name) {
+            if !self.owns(device, existing, kernel) {
                 self.created.remove(device.name);
                 return Err("the interface name is already in use".to_owned());
             }
-            let is_it = device.is(there, &parent) && there.master == vrf;
+            let is_match = device.is(existing, &parent) && existing.master == vrf;
             // One that is down may be incomplete. If we completed it, an administrator has set it down.
-            let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
-            let is_damaged = has_lost_ipv6(there, &parent) || self.appeared.contains(&parent.index);
-            if is_it && is_complete && !is_damaged {
+            let is_complete =
+                existing.flags.contains(LinkFlags::UP) || self.is_managed(device.name);
+            let is_damaged =
+                has_lost_ipv6(existing, &parent) || self.appeared.contains(&parent.index);
+            if is_match && is_complete && !is_damaged {
                 self.created.insert(device.name.to_owned());
                 return complete_address(device, kernel).map(|()| false);
             }
@@ -196,11 +199,11 @@ impl Devices {
         }
         self.created.remove(device.name);
         let text = |error: netlink::KernelError| error.to_string();
-        let answer = kernel.kernel().apply(&[device.request(&parent)]).pop();
-        answer.unwrap_or(Ok(())).map_err(text)?;
+        let result = kernel.kernel().apply(&[device.request(&parent)]).pop();
+        result.unwrap_or(Ok(())).map_err(text)?;
         kernel.read_links(&[device.name]).map_err(text)?;
         self.created.insert(device.name.to_owned());
-        self.settings(device, kernel);
+        self.configure(device, kernel);
         let Some(ifindex) = kernel.index_of(device.name) else { return Ok(true) };
         let mut requests = vec![Request::WithoutLinkLocal { ifindex }];
         requests.extend(vrf.map(|master| Request::SetMaster { ifindex, master }));
@@ -208,9 +211,9 @@ impl Devices {
         if let Some(address) = device.address(ifindex) {
             requests.push(Request::AddAddress { address, mode: AddMode::Replace });
         }
-        let answers = kernel.kernel().apply(&requests);
-        for (request, answer) in requests.iter().zip(answers) {
-            let Err(error) = answer else { continue };
+        let results = kernel.kernel().apply(&requests);
+        for (request, result) in requests.iter().zip(results) {
+            let Err(error) = result else { continue };
             if matches!(request, Request::SetLinkUp { .. } | Request::SetMaster { .. }) {
                 // Unusable: it is created again at the next attempt, also if it cannot be removed now.
                 self.created.remove(device.name);
@@ -223,13 +226,13 @@ impl Devices {
     }
 
     /// Failures to create or remove interfaces.
-    pub(crate) fn troubles(&self) -> &[String] {
-        &self.troubles
+    pub(crate) fn errors(&self) -> &[String] {
+        &self.errors
     }
 
     /// Only a VMAC may answer ARP requests for the addresses on it, and the interface must accept packets with the
     /// parent's source address.
-    fn settings(&mut self, device: &Device<'_>, kernel: &KernelState) {
+    fn configure(&mut self, device: &Device<'_>, kernel: &KernelState) {
         let Device { name, families, .. } = device;
         let has_ipv6 = families.contains(&Family::V6);
         // Also without IPv6, because a write of `all/disable_ipv6 = 0` enables it. A BACKUP would get an address and a
@@ -255,28 +258,28 @@ impl Devices {
         ] {
             self.pin(&format!("net/ipv4/conf/{name}/{key}"), value);
         }
-        self.settings_below(device);
+        self.configure_parent(device);
     }
 
     /// Resets an interface's `rp_filter`: udev applies `sysctl.d` to each new interface just after we have set it up. A
     /// strict filter would drop all clients, because they are routed through the parent. A loose one is strict while
     /// the interface has no address, so a BACKUP would receive no adverts.
-    pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
-        if self.made(name) && self.unfiltered(model).contains(&name) {
-            self.lift_own_path_filter(name);
+    pub(crate) fn reset_rp_filter(&mut self, model: &Model, name: &str) {
+        if self.is_managed(name) && self.unfiltered(model).contains(&name) {
+            self.reset_own_rp_filter(name);
         }
     }
 
     /// Checks every `rp_filter` that affects our interfaces. On a hardened machine each `sysctl -p` sets that of `all`
     /// again, and events about the others may have been lost.
-    pub(crate) fn lift_path_filters(&mut self, model: &Model, kernel: &KernelState) {
+    pub(crate) fn reset_rp_filters(&mut self, model: &Model, kernel: &KernelState) {
         let mut names = self.unfiltered(model);
         names.retain(|name| kernel.link(name).is_some());
         for name in &names {
-            self.lift_own_path_filter(name);
+            self.reset_own_rp_filter(name);
         }
         if let Some(name) = names.first()
-            && let Some(level) = path_filter(ALL_FILTER)
+            && let Some(level) = enabled_rp_filter(ALL_FILTER)
         {
             log::info!(
                 "{name}: another program set all/rp_filter to {level}, which may drop client \
@@ -289,14 +292,15 @@ impl Devices {
 
     /// Those of our interfaces that must have no `rp_filter`.
     fn unfiltered<'m>(&self, model: &'m Model) -> Vec<&'m str> {
-        let suffers = |it: &Device<'_>| self.made(it.name) && it.families.contains(&Family::V4);
-        wanted(model).into_iter().filter(suffers).map(|it| it.name).collect()
+        let is_affected =
+            |it: &Device<'_>| self.is_managed(it.name) && it.families.contains(&Family::V4);
+        wanted(model).into_iter().filter(is_affected).map(|it| it.name).collect()
     }
 
-    fn lift_own_path_filter(&mut self, name: &str) {
+    fn reset_own_rp_filter(&mut self, name: &str) {
         let key = format!("net/ipv4/conf/{name}/rp_filter");
         // The event for a new interface also arrives for an inherited value.
-        if let Some(level) = path_filter(&key) {
+        if let Some(level) = enabled_rp_filter(&key) {
             log::info!(
                 "{name}: another program set rp_filter to {level}, which may drop client traffic \
                  and adverts: resetting it to 0"
@@ -306,9 +310,9 @@ impl Devices {
     }
 
     /// The parent of a VMAC must not reply to ARP requests for the VMAC's addresses.
-    fn settings_below(&mut self, device: &Device<'_>) {
+    fn configure_parent(&mut self, device: &Device<'_>) {
         if device.is_vmac() && device.families.contains(&Family::V4) {
-            for key in BELOW {
+            for key in PARENT_SETTINGS {
                 self.set(&format!("net/ipv4/conf/{}/{key}", device.parent), "1", true);
             }
         }
@@ -323,7 +327,7 @@ impl Devices {
         let Some(all) = level("all").filter(|&all| all > 0) else { return };
         // The kernel copies `default` to some interfaces: read their own values before.
         for name in kernel.links().map(|link| link.name.as_str()).chain(["default"]) {
-            if !self.made(name) && level(name).is_some_and(|own| own < all) {
+            if !self.is_managed(name) && level(name).is_some_and(|own| own < all) {
                 self.set(&key(name), &all.to_string(), true);
             }
         }
@@ -393,13 +397,13 @@ impl Devices {
         self.postponed.len() < before
     }
 
-    /// Whether [`Self::set_postponed`] has work.
+    /// Whether [`Self::retry_postponed`] has work.
     pub(crate) fn has_postponed(&self) -> bool {
         !self.postponed.is_empty()
     }
 
     /// Tries the postponed settings again, up to the first that fails.
-    pub(crate) fn set_postponed(&mut self) {
+    pub(crate) fn retry_postponed(&mut self) {
         while let Some(Setting { key, value, restore }) = self.postponed.first().cloned() {
             if !self.set(&key, &value, restore) {
                 return;
@@ -430,41 +434,43 @@ impl Devices {
     pub(crate) fn vmacs_of(&self, router: RouterId, kernel: &KernelState) -> BTreeSet<String> {
         let held = kernel.held_addresses(Owner::Router(router));
         let links = held.filter_map(|address| kernel.link_at(address.ifindex));
-        let ours = links.filter(|link| link.kind == LinkKind::Macvlan && self.made(&link.name));
+        let ours =
+            links.filter(|link| link.kind == LinkKind::Macvlan && self.is_managed(&link.name));
         ours.map(|link| link.name.clone()).collect()
     }
 
     /// Makes the VMACs of a resigning router ignore gratuitous ARP while it waits for a successor. The kernel would
     /// reply to the successor's from the virtual MAC, and switches would keep sending the clients here. At other times
     /// a VMAC must learn that a neighbour has moved.
-    pub(crate) fn ignore_announcements(&mut self, router: RouterId, kernel: &KernelState) {
+    pub(crate) fn ignore_garp(&mut self, router: RouterId, kernel: &KernelState) {
         for name in self.vmacs_of(router, kernel) {
-            self.set_deaf(&name, true);
-            self.deaf.insert(name, Some(router));
+            self.set_ignore_garp(&name, true);
+            self.ignoring_garp.insert(name, Some(router));
         }
     }
 
     /// Any VMAC may still ignore announcements: an earlier process may have been killed while it waited.
-    pub(crate) fn presume_deaf(&mut self, kernel: &KernelState) {
+    pub(crate) fn assume_garp_ignored(&mut self, kernel: &KernelState) {
         let is_vmac = |link: &&Link| link.kind == LinkKind::Macvlan;
         for link in self.created.iter().filter_map(|name| kernel.link(name)).filter(is_vmac) {
-            self.deaf.entry(link.name.clone()).or_default();
+            self.ignoring_garp.entry(link.name.clone()).or_default();
         }
     }
 
-    /// Ends [`Self::ignore_announcements`] where no router waits any more.
-    pub(crate) fn hear_announcements(&mut self, waits: impl Fn(RouterId) -> bool) {
-        let done: Vec<_> = self.deaf.extract_if(|_, router| !router.is_some_and(&waits)).collect();
+    /// Ends [`Self::ignore_garp`] where no router waits any more.
+    pub(crate) fn accept_garp(&mut self, waits: impl Fn(RouterId) -> bool) {
+        let done: Vec<_> =
+            self.ignoring_garp.extract_if(|_, router| !router.is_some_and(&waits)).collect();
         for (name, _) in done {
-            if self.made(&name) {
-                self.set_deaf(&name, false);
+            if self.is_managed(&name) {
+                self.set_ignore_garp(&name, false);
             }
         }
     }
 
-    fn set_deaf(&mut self, name: &str, is_deaf: bool) {
+    fn set_ignore_garp(&mut self, name: &str, ignores: bool) {
         let key = format!("net/ipv4/conf/{name}/drop_gratuitous_arp");
-        self.set(&key, if is_deaf { "1" } else { "0" }, false);
+        self.set(&key, if ignores { "1" } else { "0" }, false);
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
@@ -477,7 +483,7 @@ impl Devices {
     }
 
     /// Whether we created an interface.
-    pub(crate) fn made(&self, name: &str) -> bool {
+    pub(crate) fn is_managed(&self, name: &str) -> bool {
         self.created.contains(name)
     }
 
@@ -524,20 +530,22 @@ impl Devices {
         let is_vmac = |link: &&Link| {
             let key = format!("net/ipv4/conf/{}/accept_local", link.name);
             link.kind == LinkKind::Macvlan
-                && !self.made(&link.name)
+                && !self.is_managed(&link.name)
                 && sys::sysctl::read(&key).is_ok_and(|it| it == "1")
         };
         let vmacs: Vec<&Link> = kernel.links().filter(is_vmac).collect();
         let parents = kernel.links().filter(|it| vmacs.iter().any(|vmac| is_on(vmac, it)));
-        parents.flat_map(|it| BELOW.map(|key| format!("net/ipv4/conf/{}/{key}", it.name))).collect()
+        parents
+            .flat_map(|it| PARENT_SETTINGS.map(|key| format!("net/ipv4/conf/{}/{key}", it.name)))
+            .collect()
     }
 
     fn delete_all(&mut self, kernel: &mut KernelState, names: Vec<String>) -> bool {
         let mut all_gone = true;
         for name in names {
-            if let Err(trouble) = self.delete(kernel, &name) {
-                log::warn!("{trouble}");
-                self.troubles.push(trouble);
+            if let Err(error) = self.delete(kernel, &name) {
+                log::warn!("{error}");
+                self.errors.push(error);
                 all_gone = false;
             }
         }
@@ -547,8 +555,8 @@ impl Devices {
     /// Removes an interface; it stays in the list if the kernel refuses.
     fn delete(&mut self, kernel: &mut KernelState, name: &str) -> Result<(), String> {
         if let Some(ifindex) = kernel.index_of(name) {
-            let answer = kernel.kernel().apply(&[Request::DelLink { ifindex }]).pop();
-            if let Some(Err(error)) = answer
+            let result = kernel.kernel().apply(&[Request::DelLink { ifindex }]).pop();
+            if let Some(Err(error)) = result
                 && !error.already_gone()
             {
                 return Err(format!("{name} cannot be removed: {error}"));
@@ -583,7 +591,7 @@ fn swap(key: &str, value: &str) -> std::io::Result<String> {
 }
 
 /// The value of an `rp_filter` that is on.
-fn path_filter(key: &str) -> Option<String> {
+fn enabled_rp_filter(key: &str) -> Option<String> {
     sys::sysctl::read(key).ok().filter(|level| level != "0")
 }
 
@@ -614,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_that_went_with_its_parent_is_forgotten() {
+    fn interface_removed_with_its_parent_is_forgotten() {
         let text = "vrrp_instance A {\n interface gone\n virtual_router_id 51\n use_vmac v1
  virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
@@ -623,7 +631,7 @@ mod tests {
         let mut devices = isolated();
         devices.inherit(&["v1".to_owned()], Vec::new());
         assert!(devices.create(&model, &mut kernel));
-        assert!(!devices.made("v1"));
+        assert!(!devices.is_managed("v1"));
     }
 
     #[test]

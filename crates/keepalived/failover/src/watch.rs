@@ -18,32 +18,32 @@ use vrrp::{InterfaceId, MasterPath, PathState, RouterId, Time};
 
 /// The transmit interval of a monitored master: eight packets a second, one of them together with the advert. Each
 /// costs CPU time on both nodes, and may be late by the remainder of 0.2 s.
-const OFTEN: Interval = Interval::from_millis(125);
+const FAST_INTERVAL: Interval = Interval::from_millis(125);
 /// The interval of packets that the receiver does not monitor.
-const SELDOM: Interval = Interval::from_millis(10_000);
+const SLOW_INTERVAL: Interval = Interval::from_millis(10_000);
 /// The detection multiplier for a neighbour that is not [sparing](Settings::sparing).
 const MULTIPLIER: NonZeroU8 = NonZeroU8::new(3).expect("not zero");
 /// How long a connection attempt lasts: two packets.
-const ASKING: Duration = Duration::from_millis(1800);
+const ATTEMPT_TIME: Duration = Duration::from_millis(1800);
 /// The delay before reconnecting to a neighbour that has ended its session.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The initial backoff after a neighbour has not responded. It doubles with each attempt.
-const PAUSE: Duration = Duration::from_secs(10);
-const PAUSE_MOST: Duration = Duration::from_secs(1280);
+const MIN_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1280);
 /// The time that a new session needs to negotiate its intervals.
-const SETTLED: Duration = Duration::from_millis(200);
+const NEGOTIATION_TIME: Duration = Duration::from_millis(200);
 /// How long an unused session is kept, because the master may change only briefly.
 const LINGER: Duration = Duration::from_secs(5);
 /// The longest expected time to replace this process: a busy machine starts programs slowly.
-pub(crate) const REPLACED: Duration = Duration::from_secs(30);
+pub(crate) const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Maximum number of neighbours that may watch us.
-const GUESTS: usize = 32;
+const MAX_WATCHERS: usize = 32;
 
 /// The paths that are watched, by us or by the neighbour.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     /// The path that each router wants monitored.
-    wishes: HashMap<RouterId, MasterPath>,
+    requested: HashMap<RouterId, MasterPath>,
     pairs: BTreeMap<MasterPath, Pair>,
     /// Until then, sessions from neighbours are refused.
     closed_until: Option<Time>,
@@ -59,21 +59,21 @@ struct Pair {
     is_configured: bool,
     /// The session was already up when we needed it. The neighbour may have dropped it while a link was down, and must
     /// confirm it.
-    is_doubtful: bool,
+    needs_confirmation: bool,
     /// The number of attempts without a response.
-    unanswered: u32,
+    failed_attempts: u32,
     /// When to start or end an attempt, or to report the negotiated detection time.
     next: Option<Time>,
 }
 
 fn settings(is_watching: bool) -> Settings {
-    let min_rx = if is_watching { OFTEN } else { SELDOM };
+    let min_rx = if is_watching { FAST_INTERVAL } else { SLOW_INTERVAL };
     Settings {
-        min_tx: OFTEN,
+        min_tx: FAST_INTERVAL,
         min_rx,
         passive: !is_watching,
         sparing: true,
-        ..Settings::on_link(OFTEN, MULTIPLIER)
+        ..Settings::on_link(FAST_INTERVAL, MULTIPLIER)
     }
 }
 
@@ -89,30 +89,30 @@ fn path(key: &Key) -> Option<MasterPath> {
 
 impl Watch {
     /// Handles [`vrrp::Output::Watch`]. Returns the current state of the path.
-    pub(crate) fn wish(
+    pub(crate) fn request(
         &mut self,
-        (router, wish): (RouterId, Option<MasterPath>),
+        (router, wanted): (RouterId, Option<MasterPath>),
         sessions: &mut Sessions,
         now: Time,
     ) -> Option<(MasterPath, PathState)> {
-        let before = match wish {
-            Some(path) => self.wishes.insert(router, path),
-            None => self.wishes.remove(&router),
+        let before = match wanted {
+            Some(path) => self.requested.insert(router, path),
+            None => self.requested.remove(&router),
         };
-        if let Some(before) = before.filter(|before| Some(*before) != wish)
-            && !self.wishes.values().any(|other| *other == before)
+        if let Some(before) = before.filter(|before| Some(*before) != wanted)
+            && !self.requested.values().any(|other| *other == before)
         {
             let pair = self.pairs.entry(before).or_default();
             (pair.is_watching, pair.next) = (false, Some(now + LINGER));
         }
-        let path = wish?;
+        let path = wanted?;
         let pair = self.pairs.entry(path).or_default();
         if !pair.is_watching {
             pair.is_watching = true;
-            pair.unanswered = 0;
+            pair.failed_attempts = 0;
             pair.next = None;
             if !pair.is_settled(sessions) {
-                pair.ask(&path, sessions, now);
+                pair.connect(&path, sessions, now);
             }
         }
         // A new session's detection time is reported only after the negotiation.
@@ -121,7 +121,7 @@ impl Watch {
     }
 
     /// Handles a session's state change. Returns the new state of the path, if we monitor it.
-    pub(crate) fn changed(
+    pub(crate) fn handle_change(
         &mut self,
         change: &Change,
         sessions: &mut Sessions,
@@ -139,16 +139,16 @@ impl Watch {
         }
         match (change.from, change.to) {
             (_, State::Up) => {
-                pair.next = Some(now + SETTLED);
+                pair.next = Some(now + NEGOTIATION_TIME);
                 None
             }
             (State::Up, _) => {
-                pair.next = Some(now + ASKING);
+                pair.next = Some(now + ATTEMPT_TIME);
                 let is_lost = matches!(change.cause, Cause::Expired(_));
                 if !is_lost && !pair.is_configured {
                     // The neighbour's session is gone, and ours would keep sending its discriminator: start a new one.
                     pair.session = None;
-                    pair.next = Some(now + AGAIN);
+                    pair.next = Some(now + RECONNECT_DELAY);
                     end(change.session, sessions, now);
                 }
                 Some((path, if is_lost { PathState::Lost } else { PathState::Unwatched }))
@@ -159,20 +159,20 @@ impl Watch {
     }
 
     /// Accepts a session from a neighbour, if it shares a virtual router with us.
-    pub(crate) fn welcome(
+    pub(crate) fn accept(
         &mut self,
         stranger: &Stranger,
         shares_router: bool,
         sessions: &mut Sessions,
         now: Time,
     ) {
-        let guests = self.pairs.values().filter(|pair| !pair.is_watching).count();
+        let incoming = self.pairs.values().filter(|pair| !pair.is_watching).count();
         let Some(path) = path(&stranger.key).filter(|_| shares_router && stranger.ttl == 255)
         else {
             return;
         };
         let is_closed = self.closed_until.is_some_and(|until| now < until);
-        if is_closed || guests >= GUESTS && !self.pairs.contains_key(&path) {
+        if is_closed || incoming >= MAX_WATCHERS && !self.pairs.contains_key(&path) {
             return;
         }
         let pair = self.pairs.entry(path).or_default();
@@ -190,11 +190,11 @@ impl Watch {
 
     /// Ends the sessions that monitor us, because replacing this process may take longer than their detection time. The
     /// neighbours fall back to adverts, and soon connect to the new process.
-    pub(crate) fn dismiss(&mut self, sessions: &mut Sessions, now: Time) {
-        self.closed_until = Some(now + REPLACED);
+    pub(crate) fn end_incoming(&mut self, sessions: &mut Sessions, now: Time) {
+        self.closed_until = Some(now + REPLACEMENT_TIME);
         for pair in self.pairs.values_mut() {
             if !pair.is_configured && pair.is_watched(sessions) {
-                pair.next = Some(now + REPLACED);
+                pair.next = Some(now + REPLACEMENT_TIME);
                 if let Some(session) = pair.session.take() {
                     end(session, sessions, now);
                 }
@@ -213,7 +213,7 @@ impl Watch {
         sessions: &mut Sessions,
         now: Time,
     ) -> Vec<(MasterPath, PathState)> {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         let mut unneeded = Vec::new();
         for (path, pair) in &mut self.pairs {
             if pair.next.take_if(|at| *at <= now).is_none() {
@@ -225,25 +225,25 @@ impl Watch {
                 if let Some(session) = pair.session.take() {
                     end(session, sessions, now);
                 }
-                pair.ask(path, sessions, now);
+                pair.connect(path, sessions, now);
             } else if let Some(state) = pair.state(sessions) {
-                pair.unanswered = 0;
-                news.push((*path, state));
+                pair.failed_attempts = 0;
+                updates.push((*path, state));
             } else if pair.session.is_some() {
-                pair.rest(sessions, now);
+                pair.back_off(sessions, now);
             } else {
-                pair.ask(path, sessions, now);
+                pair.connect(path, sessions, now);
             }
         }
         for path in unneeded {
-            self.leave(&path, sessions, now);
+            self.stop_watching(&path, sessions, now);
         }
-        news
+        updates
     }
 
     /// Call this after the configured sessions have changed, or were resumed. Two addresses have only one session, and
     /// a configured one takes precedence.
-    pub(crate) fn reconsider(
+    pub(crate) fn reconcile(
         &mut self,
         configured: impl Fn(&MasterPath) -> bool,
         sessions: &mut Sessions,
@@ -283,7 +283,7 @@ impl Watch {
     }
 
     /// Stops monitoring a path that no router needs. The neighbour may continue to monitor us.
-    fn leave(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
+    fn stop_watching(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
         let Some(pair) = self.pairs.get(path) else { return };
         let is_watched = pair.is_watched(sessions);
         match pair.session.filter(|_| !pair.is_configured) {
@@ -309,27 +309,29 @@ impl Pair {
     /// Whether the session is up and already monitors the neighbour.
     fn is_settled(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
-        let watches = session
-            .is_some_and(|session| session.settings().min_rx < SELDOM && session.is_confirmed());
+        let watches = session.is_some_and(|session| {
+            session.settings().min_rx < SLOW_INTERVAL && session.is_confirmed()
+        });
         watches && self.state(sessions).is_some()
     }
 
     /// Whether the session is up only on our side.
     fn is_stale(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
-        self.is_doubtful && session.is_some_and(|it| it.state() == State::Up && !it.is_confirmed())
+        self.needs_confirmation
+            && session.is_some_and(|it| it.state() == State::Up && !it.is_confirmed())
     }
 
     /// Whether the neighbour requests the fast interval.
     fn is_watched(&self, sessions: &Sessions) -> bool {
         let session = self.session.and_then(|id| sessions.session(id));
         session.filter(|session| session.state() == State::Up).is_some_and(|session| {
-            session.neighbor().is_some_and(|neighbor| neighbor.min_rx < SELDOM)
+            session.neighbor().is_some_and(|neighbor| neighbor.min_rx < SLOW_INTERVAL)
         })
     }
 
     /// Starts a session with the neighbour, or starts to monitor through the existing one.
-    fn ask(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
+    fn connect(&mut self, path: &MasterPath, sessions: &mut Sessions, now: Time) {
         let found = sessions.find(&key(path, Hops::Single)).map(bfd::Session::id);
         self.is_configured = found.is_some() && found != self.session;
         self.session = Some(match found {
@@ -337,17 +339,17 @@ impl Pair {
             _ => sessions.add(key(path, Hops::Private), settings(true), now),
         });
         let is_up = self.state(sessions).is_some();
-        self.is_doubtful = is_up && !self.is_configured;
-        self.next = Some(now + if is_up { SETTLED } else { ASKING });
+        self.needs_confirmation = is_up && !self.is_configured;
+        self.next = Some(now + if is_up { NEGOTIATION_TIME } else { ATTEMPT_TIME });
     }
 
     /// Ends the attempt, and schedules the next one with exponential backoff.
-    fn rest(&mut self, sessions: &mut Sessions, now: Time) {
+    fn back_off(&mut self, sessions: &mut Sessions, now: Time) {
         if let Some(session) = self.session.take() {
             end(session, sessions, now);
         }
-        let pause = PAUSE.saturating_mul(1 << self.unanswered.min(16)).min(PAUSE_MOST);
-        self.unanswered += 1;
+        let pause = MIN_BACKOFF.saturating_mul(1 << self.failed_attempts.min(16)).min(MAX_BACKOFF);
+        self.failed_attempts += 1;
         self.next = Some(now + pause);
     }
 }

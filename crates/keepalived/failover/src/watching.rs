@@ -23,7 +23,7 @@ impl Role {
         }
         let now = self.now().mono;
         let sessions = &mut self.sessions;
-        let known = sessions.watch.wish((router, path), &mut sessions.bfd, now);
+        let known = sessions.watch.request((router, path), &mut sessions.bfd, now);
         self.paths_are(known);
     }
 
@@ -31,9 +31,9 @@ impl Role {
     pub(crate) fn path_changed(&mut self, change: &Change) {
         let now = self.now().mono;
         let sessions = &mut self.sessions;
-        let mut known = sessions.watch.changed(change, &mut sessions.bfd, now);
+        let mut known = sessions.watch.handle_change(change, &mut sessions.bfd, now);
         if let Some((MasterPath { master, .. }, state @ PathState::Lost)) = &mut known
-            && let Some(when) = sessions.hearing.excuse(*master, now)
+            && let Some(when) = sessions.hearing.local_cause(*master, now)
         {
             log::info!("BFD lost {master} {when}: using adverts only");
             *state = PathState::Unwatched;
@@ -58,14 +58,14 @@ impl Role {
             }
         }
         if change.to == bfd::State::Up {
-            self.tuning.be_punctual(REALTIME);
+            self.tuning.request_realtime(REALTIME);
         }
     }
 
     /// Sessions that go on from an earlier process are up without a change of state.
     pub(crate) fn resume_punctuality(&mut self) {
         if self.sessions.bfd.iter().any(|session| session.state() == bfd::State::Up) {
-            self.tuning.be_punctual(REALTIME);
+            self.tuning.request_realtime(REALTIME);
         }
     }
 
@@ -73,7 +73,7 @@ impl Role {
     pub(crate) fn dismiss_watchers(&mut self) {
         let now = self.now().mono;
         let sessions = &mut self.sessions;
-        sessions.watch.dismiss(&mut sessions.bfd, now);
+        sessions.watch.end_incoming(&mut sessions.bfd, now);
     }
 
     /// A neighbour would like to watch us.
@@ -81,7 +81,7 @@ impl Role {
         let shares_router = !self.mastered_for(&stranger.key).is_empty();
         let now = self.now().mono;
         let sessions = &mut self.sessions;
-        sessions.watch.welcome(stranger, shares_router, &mut sessions.bfd, now);
+        sessions.watch.accept(stranger, shares_router, &mut sessions.bfd, now);
     }
 
     /// Our MASTERs of which the neighbour in this session may be a backup.
@@ -104,10 +104,10 @@ impl Role {
         if sessions.watch.poll_timeout().is_some_and(|at| at <= now) {
             let known = sessions.watch.handle_timeout(&mut sessions.bfd, now);
             for (path, _) in &known {
-                sessions.hearing.note(path.master, now);
+                sessions.hearing.calibrate(path.master, now);
             }
             self.paths_are(known);
-            self.tuning.be_punctual(REALTIME);
+            self.tuning.request_realtime(REALTIME);
         }
     }
 
@@ -122,7 +122,7 @@ impl Role {
         let is_configured = |path: &MasterPath| {
             configured.iter().any(|it| it.neighbor == path.master && !it.multihop)
         };
-        sessions.watch.reconsider(is_configured, &mut sessions.bfd, now);
+        sessions.watch.reconcile(is_configured, &mut sessions.bfd, now);
     }
 
     /// Where neighbours may want to watch us: the port, and any address of the family.

@@ -50,7 +50,7 @@ impl Halt {
 
 /// The state of an instance, which is saved for the next process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct InstanceState {
     pub(crate) name: String,
     pub(crate) state: Reach,
     /// The Unix time of the last change.
@@ -71,7 +71,7 @@ pub(crate) struct Change {
 #[derive(Debug)]
 struct Instance {
     settings: Settings,
-    standing: Standing,
+    status: InstanceState,
     /// The end of DRAINING.
     until: Option<Time>,
 }
@@ -84,20 +84,20 @@ pub(crate) type TrackerLookup<'a> = &'a dyn Fn(&Track) -> TrackerState;
 pub(crate) struct Machine {
     instances: Vec<Instance>,
     /// The states from an earlier process, until the first configuration.
-    resumed: Vec<Standing>,
+    resumed: Vec<InstanceState>,
     /// The startup delay is running.
     is_delayed: bool,
 }
 
 impl Machine {
     /// Resumes with the states of an earlier process.
-    pub(crate) fn resume(standings: &[Standing]) -> Self {
+    pub(crate) fn resume(statuses: &[InstanceState]) -> Self {
         // A stop applied only to the earlier process.
-        let lasting = |it: &Standing| {
+        let lasting = |it: &InstanceState| {
             let halt = it.halt.filter(|halt| *halt != Halt::Stop);
-            Standing { halt, ..it.clone() }
+            InstanceState { halt, ..it.clone() }
         };
-        Self { resumed: standings.iter().map(lasting).collect(), ..Self::default() }
+        Self { resumed: statuses.iter().map(lasting).collect(), ..Self::default() }
     }
 
     /// Applies a configuration. An instance inherits the state of the one that had its addresses, so a rename neither
@@ -106,7 +106,7 @@ impl Machine {
     pub(crate) fn configure(&mut self, wanted: impl Iterator<Item = Settings>, now: Now) {
         let (known, resumed) =
             (std::mem::take(&mut self.instances), std::mem::take(&mut self.resumed));
-        let new = || Standing {
+        let new = || InstanceState {
             name: String::new(),
             state: Reach::Withdrawn,
             since: now.unix,
@@ -120,12 +120,12 @@ impl Machine {
                 };
                 let named = known.iter().find(|it| it.settings.name == settings.name);
                 let before = named.into_iter().chain(&known).find(shares).or(named);
-                let standing = before
-                    .map(|it| &it.standing)
+                let status = before
+                    .map(|it| &it.status)
                     .or_else(|| resumed.iter().find(|it| it.name == settings.name))
-                    .map_or_else(new, Standing::clone);
-                let standing = Standing { name: settings.name.clone(), ..standing };
-                Instance { settings, standing, until: before.and_then(|it| it.until) }
+                    .map_or_else(new, InstanceState::clone);
+                let status = InstanceState { name: settings.name.clone(), ..status };
+                Instance { settings, status, until: before.and_then(|it| it.until) }
             })
             .collect();
     }
@@ -136,41 +136,41 @@ impl Machine {
     }
 
     /// Evaluates all instances, and returns their state changes.
-    pub(crate) fn update(&mut self, look: TrackerLookup<'_>, now: Now) -> Vec<Change> {
+    pub(crate) fn update(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Vec<Change> {
         let is_delayed = self.is_delayed;
         let all = self.instances.iter_mut();
-        let free = all.filter(|it| !is_delayed || it.standing.state != Reach::Withdrawn);
-        free.filter_map(|it| it.update(look, now)).collect()
+        let free = all.filter(|it| !is_delayed || it.status.state != Reach::Withdrawn);
+        free.filter_map(|it| it.update(lookup, now)).collect()
     }
 
     /// Withdraws an instance as planned, until [`Self::release`]. `false`: there is none of this name.
     pub(crate) fn halt(&mut self, name: &str, halt: Halt) -> bool {
-        let found = self.instances.iter_mut().find(|it| it.standing.name == name);
-        let Some(Instance { standing, .. }) = found else { return false };
+        let found = self.instances.iter_mut().find(|it| it.status.name == name);
+        let Some(Instance { status, .. }) = found else { return false };
         // An operator's withdrawal outlasts the proxy's return, and no command cancels a stop.
-        if standing.halt.is_none_or(|present| present == Halt::Proxy) {
-            standing.halt = Some(halt);
+        if status.halt.is_none_or(|present| present == Halt::Proxy) {
+            status.halt = Some(halt);
         }
         true
     }
 
     /// Lets an instance be announced again, if it was withdrawn for this reason.
     pub(crate) fn release(&mut self, name: &str, halt: Halt) {
-        for it in self.instances.iter_mut().filter(|it| it.standing.name == name) {
-            let ended = it.standing.halt.take_if(|present| *present == halt);
-            if ended == Some(Halt::Operator) && it.standing.cause == halt.cause() {
+        for it in self.instances.iter_mut().filter(|it| it.status.name == name) {
+            let ended = it.status.halt.take_if(|present| *present == halt);
+            if ended == Some(Halt::Operator) && it.status.cause == halt.cause() {
                 // This is shown only if the instance cannot be announced now.
                 "the handover was undone, but this node cannot serve"
-                    .clone_into(&mut it.standing.cause);
+                    .clone_into(&mut it.status.cause);
             }
         }
     }
 
-    /// Withdraws all instances permanently. Draining ends within `most`.
-    pub(crate) fn stop(&mut self, most: Duration) {
+    /// Withdraws all instances permanently. Draining ends within `limit`.
+    pub(crate) fn stop(&mut self, limit: Duration) {
         for it in &mut self.instances {
-            it.standing.halt = Some(Halt::Stop);
-            it.settings.drain_time = it.settings.drain_time.min(most);
+            it.status.halt = Some(Halt::Stop);
+            it.settings.drain_time = it.settings.drain_time.min(limit);
         }
     }
 
@@ -182,39 +182,39 @@ impl Machine {
     /// Each instance with its faults, and the results that it waits for.
     pub(crate) fn explain(
         &self,
-        look: TrackerLookup<'_>,
-    ) -> Vec<(&Standing, Vec<String>, Vec<String>)> {
+        lookup: TrackerLookup<'_>,
+    ) -> Vec<(&InstanceState, Vec<String>, Vec<String>)> {
         let each = self.instances.iter().map(|it| {
-            let mut awaited = it.awaited(look);
+            let mut awaited = it.awaited(lookup);
             if self.is_delayed {
                 awaited.push("the end of the startup delay".to_owned());
             }
-            (&it.standing, it.faults(look), awaited)
+            (&it.status, it.faults(lookup), awaited)
         });
         each.collect()
     }
 
     /// The state of every instance.
-    pub(crate) fn standings(&self) -> impl Iterator<Item = &Standing> {
-        self.instances.iter().map(|it| &it.standing)
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = &InstanceState> {
+        self.instances.iter().map(|it| &it.status)
     }
 }
 
 impl Instance {
-    fn update(&mut self, look: TrackerLookup<'_>, now: Now) -> Option<Change> {
-        let (to, cause) = self.next(look, now)?;
+    fn update(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Option<Change> {
+        let (to, cause) = self.next(lookup, now)?;
         self.until = (to == Reach::Draining).then(|| now.mono + self.settings.drain_time);
-        let standing = &mut self.standing;
-        let from = std::mem::replace(&mut standing.state, to);
-        (standing.since, standing.cause) = (now.unix, cause.clone());
-        Some(Change { name: standing.name.clone(), from, to, cause })
+        let status = &mut self.status;
+        let from = std::mem::replace(&mut status.state, to);
+        (status.since, status.cause) = (now.unix, cause.clone());
+        Some(Change { name: status.name.clone(), from, to, cause })
     }
 
     /// The state that it changes to, and why.
-    fn next(&mut self, look: TrackerLookup<'_>, now: Now) -> Option<(Reach, String)> {
-        let halt = self.standing.halt.map(|halt| halt.cause().to_owned());
-        match (self.standing.state, halt) {
-            (Reach::Draining | Reach::Withdrawn, None) if self.works(look) => {
+    fn next(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Option<(Reach, String)> {
+        let halt = self.status.halt.map(|halt| halt.cause().to_owned());
+        match (self.status.state, halt) {
+            (Reach::Draining | Reach::Withdrawn, None) if self.works(lookup) => {
                 Some((Reach::Announced, "all its dependencies are up".to_owned()))
             }
             (Reach::Draining, _) => {
@@ -222,24 +222,24 @@ impl Instance {
                 let latest = now.mono + self.settings.drain_time;
                 let until = self.until.map_or(latest, |until| until.min(latest));
                 self.until = Some(until);
-                (until <= now.mono).then(|| (Reach::Withdrawn, self.standing.cause.clone()))
+                (until <= now.mono).then(|| (Reach::Withdrawn, self.status.cause.clone()))
             }
             (Reach::Announced, Some(cause)) => Some((Reach::Draining, cause)),
             (Reach::Announced, None) => {
-                let faults = self.faults(look);
+                let faults = self.faults(lookup);
                 (!faults.is_empty()).then(|| (Reach::Withdrawn, faults.join("; ")))
             }
             (Reach::Withdrawn, _) => None,
         }
     }
 
-    fn works(&self, look: TrackerLookup<'_>) -> bool {
-        self.faults(look).is_empty() && self.awaited(look).is_empty()
+    fn works(&self, lookup: TrackerLookup<'_>) -> bool {
+        self.faults(lookup).is_empty() && self.awaited(lookup).is_empty()
     }
 
-    fn faults(&self, look: TrackerLookup<'_>) -> Vec<String> {
+    fn faults(&self, lookup: TrackerLookup<'_>) -> Vec<String> {
         let fails = self.settings.needs.iter().filter_map(|track| {
-            let state = look(track);
+            let state = lookup(track);
             let (kind, name) = (track.kind, track.name.clone());
             track.fails(state).then_some(FaultReason::Tracker { kind, name, state, group: None })
         });
@@ -247,8 +247,8 @@ impl Instance {
     }
 
     /// Tracked objects without a result yet.
-    fn awaited(&self, look: TrackerLookup<'_>) -> Vec<String> {
-        let unknown = |track: &&Track| look(track) == TrackerState::Unknown;
+    fn awaited(&self, lookup: TrackerLookup<'_>) -> Vec<String> {
+        let unknown = |track: &&Track| lookup(track) == TrackerState::Unknown;
         let unknown = self.settings.needs.iter().filter(unknown);
         unknown.map(|track| format!("{} {}", track.kind, track.name)).collect()
     }
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_announced_while_everything_works() {
+    fn instance_is_announced_while_its_dependencies_are_up() {
         let mut node = Node::new(Machine::default(), TrackerState::Unknown);
         assert_eq!(node.becomes(0), None, "nothing is known yet");
         node.script.set(TrackerState::Up);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_as_planned_serves_a_while_longer() {
+    fn planned_withdrawal_drains_first() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
         assert!(
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn draining_ends_with_its_reason() {
+    fn draining_ends_when_its_cause_ends() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
         node.machine.halt("web", Halt::Proxy);
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_shortens_draining_and_is_not_called_off() {
+    fn stop_shortens_draining_and_cannot_be_cancelled() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
         node.machine.halt("web", Halt::Operator);
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handover_that_was_undone_is_not_the_cause() {
+    fn undone_handover_is_not_reported_as_the_cause() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
         node.machine.halt("web", Halt::Operator);
@@ -381,14 +381,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_name_changes_nothing() {
+    fn renamed_instance_keeps_its_state() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
         node.script.set(TrackerState::Unknown);
         let other = Settings { name: "other".into(), addresses: Vec::new(), ..web() };
         node.machine
             .configure([Settings { name: "www".into(), ..web() }, other].into_iter(), at(10));
-        let states: Vec<_> = node.machine.standings().map(|it| it.state).collect();
+        let states: Vec<_> = node.machine.statuses().map(|it| it.state).collect();
         assert_eq!(states, [Announced, Withdrawn]);
         assert!(node.machine.halt("www", Halt::Operator));
         assert_eq!(node.becomes(100).unwrap().0, Draining);
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handover_does_not_stay_with_a_name() {
+    fn handover_follows_the_addresses_and_not_the_name() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         let other = |name: &str, host: u8| Settings {
             name: name.into(),
@@ -413,23 +413,23 @@ mod tests {
         for host in [81, 82] {
             node.machine.configure([other("old", 80), other("web", host)].into_iter(), at(10));
             assert_eq!(node.becomes(10), None);
-            let states: Vec<_> = node.machine.standings().map(|it| it.state).collect();
+            let states: Vec<_> = node.machine.statuses().map(|it| it.state).collect();
             assert_eq!(states, [Withdrawn, Announced]);
         }
     }
 
     #[test]
-    fn the_next_process_goes_on_as_what_it_was() {
+    fn next_process_resumes_the_state() {
         let mut node = Node::new(Machine::default(), TrackerState::Up);
         node.becomes(0);
-        let left: Vec<_> = node.machine.standings().cloned().collect();
+        let left: Vec<_> = node.machine.statuses().cloned().collect();
         let mut next = Node::new(Machine::resume(&left), TrackerState::Unknown);
         assert_eq!(next.becomes(50), None);
-        assert_eq!(next.machine.standings().next().unwrap().state, Announced);
+        assert_eq!(next.machine.statuses().next().unwrap().state, Announced);
 
         node.machine.halt("web", Halt::Operator);
         node.becomes(100);
-        let left: Vec<_> = node.machine.standings().cloned().collect();
+        let left: Vec<_> = node.machine.statuses().cloned().collect();
         let mut next = Node::new(Machine::resume(&left), TrackerState::Up);
         assert_eq!(next.becomes(200), None);
         assert_eq!(next.becomes(2200).unwrap().0, Withdrawn);

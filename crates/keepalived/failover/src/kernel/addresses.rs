@@ -9,7 +9,7 @@ use netlink::AddressFlags;
 struct OnLink {
     /// In the order of arrival, which is the kernel's.
     order: BTreeMap<u64, netlink::Address>,
-    places: BTreeMap<(IpAddr, u8), u64>,
+    positions: BTreeMap<(IpAddr, u8), u64>,
 }
 
 #[derive(Debug, Default)]
@@ -23,18 +23,19 @@ pub(super) struct Addresses {
 impl Addresses {
     pub(super) fn insert(&mut self, address: netlink::Address) {
         let link = self.links.entry(address.ifindex).or_default();
-        let place = *link.places.entry((address.ip, address.prefix_len)).or_insert_with(|| {
-            self.arrivals += 1;
-            *self.count.entry(address.ip).or_default() += 1;
-            self.arrivals
-        });
-        link.order.insert(place, address);
+        let position =
+            *link.positions.entry((address.ip, address.prefix_len)).or_insert_with(|| {
+                self.arrivals += 1;
+                *self.count.entry(address.ip).or_default() += 1;
+                self.arrivals
+            });
+        link.order.insert(position, address);
     }
 
     pub(super) fn remove(&mut self, ifindex: u32, ip: IpAddr, prefix_len: u8) {
         let Some(link) = self.links.get_mut(&ifindex) else { return };
-        if let Some(place) = link.places.remove(&(ip, prefix_len)) {
-            link.order.remove(&place);
+        if let Some(position) = link.positions.remove(&(ip, prefix_len)) {
+            link.order.remove(&position);
             self.discount(ip);
         }
     }
@@ -58,7 +59,7 @@ impl Addresses {
     /// The existing address that corresponds to this one.
     pub(super) fn get(&self, wanted: &netlink::Address) -> Option<&netlink::Address> {
         let link = self.links.get(&wanted.ifindex)?;
-        link.order.get(link.places.get(&(wanted.ip, wanted.prefix_len))?)
+        link.order.get(link.positions.get(&(wanted.ip, wanted.prefix_len))?)
     }
 
     /// The addresses of an interface that have this IP address.
@@ -68,21 +69,21 @@ impl Addresses {
         ip: IpAddr,
     ) -> impl Iterator<Item = &netlink::Address> {
         self.links.get(&ifindex).into_iter().flat_map(move |link| {
-            let places = link.places.range((ip, 0)..=(ip, u8::MAX));
-            places.filter_map(move |(_, place)| link.order.get(place))
+            let positions = link.positions.range((ip, 0)..=(ip, u8::MAX));
+            positions.filter_map(move |(_, position)| link.order.get(position))
         })
     }
 
     /// Whether we have added it exactly like this.
     pub(super) fn is_set(&self, wanted: &netlink::Address) -> bool {
-        self.get(wanted).is_some_and(|there| {
+        self.get(wanted).is_some_and(|existing| {
             let flags = AddressFlags::SETTABLE;
-            there.is_ours()
-                && there.peer == wanted.peer
-                && (there.broadcast, there.scope) == (wanted.broadcast, wanted.scope)
-                && (there.flags & flags) == (wanted.flags & flags)
-                && wanted.label.as_ref().is_none_or(|label| there.label.as_ref() == Some(label))
-                && (there.preferred_lft, there.valid_lft)
+            existing.is_ours()
+                && existing.peer == wanted.peer
+                && (existing.broadcast, existing.scope) == (wanted.broadcast, wanted.scope)
+                && (existing.flags & flags) == (wanted.flags & flags)
+                && wanted.label.as_ref().is_none_or(|label| existing.label.as_ref() == Some(label))
+                && (existing.preferred_lft, existing.valid_lft)
                     == (wanted.preferred_lft, wanted.valid_lft)
         })
     }

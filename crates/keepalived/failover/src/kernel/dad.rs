@@ -5,7 +5,7 @@
 use netlink::{AddMode, Address, AddressFlags, Request};
 use vrrp::Time;
 
-use super::form::{Form, Key};
+use super::form::{Key, Object};
 use super::{KernelNotice, KernelState, Owner};
 
 impl KernelState {
@@ -26,7 +26,7 @@ impl KernelState {
             };
             match self.holder_without_dad(&failed) {
                 Some((owner, held)) if self.set_without_dad(&failed, now) => {
-                    self.told.push(KernelNotice::Duplicate { owner, ip: failed.ip });
+                    self.notices.push(KernelNotice::Duplicate { owner, ip: failed.ip });
                     // The kernel may have refused the addition.
                     self.request_others_again(held, now);
                 }
@@ -40,9 +40,9 @@ impl KernelState {
         let mut keys = (0..=128).map(|length| Key::Address(address.ifindex, address.ip, length));
         keys.find_map(|key| {
             let &(owner, _) = self.held.get(&key)?.iter().find(|(owner, index)| {
-                let form = self.slots.get(owner).and_then(|it| it.pieces.get(*index)?.form.as_ref());
+                let object = self.slots.get(owner).and_then(|it| it.entries.get(*index)?.object.as_ref());
                 matches!(owner, Owner::Router(_))
-                    && matches!(form, Some(Form::Address(it)) if it.flags.contains(AddressFlags::NODAD))
+                    && matches!(object, Some(Object::Address(it)) if it.flags.contains(AddressFlags::NODAD))
             })?;
             Some((owner, key))
         })
@@ -54,14 +54,14 @@ impl KernelState {
         let kept = failed.flags & (AddressFlags::SETTABLE - AddressFlags::OPTIMISTIC);
         let address = Address { flags: kept | AddressFlags::NODAD, ..failed.clone() };
         let add = Request::AddAddress { address: address.clone(), mode: AddMode::Exclusive };
-        let answers = self.kernel.apply(&[Request::DelAddress(failed.clone()), add]);
-        let is_removed = answers.first().is_some_and(Result::is_ok);
+        let results = self.kernel.apply(&[Request::DelAddress(failed.clone()), add]);
+        let is_removed = results.first().is_some_and(Result::is_ok);
         if is_removed {
             self.expect_removal(Key::of_address(failed), now);
             self.address_left(failed.ifindex, failed.ip, failed.prefix_len);
         }
         // Do not wait for the monitor: the address's ownership depends on this.
-        if answers.iter().all(Result::is_ok) {
+        if results.iter().all(Result::is_ok) {
             self.addresses.insert(address);
         }
         is_removed

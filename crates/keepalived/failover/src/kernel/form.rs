@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use netlink::{AddMode, AddressFlags, Family, Network, Request, RuleAction};
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Form {
+pub(super) enum Object {
     Address(netlink::Address),
     Route(netlink::Route),
     Rule(netlink::Rule),
 }
 
-/// Index key: equal for objects that may be the same. [`Form::same`] decides.
+/// Index key: equal for objects that may be the same. [`Object::same`] decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Key {
     Address(u32, IpAddr, u8),
@@ -33,7 +33,7 @@ impl Key {
     }
 }
 
-impl Form {
+impl Object {
     pub(super) fn key(&self) -> Key {
         match self {
             Self::Address(address) => Key::of_address(address),
@@ -97,8 +97,8 @@ impl Form {
     /// adds an address again only for another label or scope.
     pub(super) fn interrupts(&self, old: &Self) -> Option<IpAddr> {
         let (Self::Address(new), Self::Address(before)) = (self, old) else { return None };
-        let is_alike = (&new.label, new.scope) == (&before.label, before.scope);
-        (is_alike && self.needs_removal_of(old)).then_some(new.ip)
+        let is_similar = (&new.label, new.scope) == (&before.label, before.scope);
+        (is_similar && self.needs_removal_of(old)).then_some(new.ip)
     }
 
     /// The interface that it requires. A route over several requires none of them.
@@ -116,12 +116,12 @@ impl Form {
             Self::Address(a) => format!("{}/{} {}", a.ip, a.prefix_len, a.ifindex),
             Self::Route(r) => {
                 let gateway = r.hops.first().and_then(|hop| hop.gateway);
-                let place = (table(r.table), r.tos, r.metric, r.protocol);
-                format!("route {} {place:?} {gateway:?}", r.destination)
+                let identity = (table(r.table), r.tos, r.metric, r.protocol);
+                format!("route {} {identity:?} {gateway:?}", r.destination)
             }
             Self::Rule(r) => {
-                let match_ = (r.priority, r.from, r.to, r.fwmark, r.action, r.protocol);
-                format!("rule {:?} {match_:?}", r.family)
+                let selector = (r.priority, r.from, r.to, r.fwmark, r.action, r.protocol);
+                format!("rule {:?} {selector:?}", r.family)
             }
         }
     }
@@ -133,41 +133,55 @@ fn table(number: u32) -> u32 {
 }
 
 /// Whether a reported route is ours: the kernel fills in what we leave unset.
-pub(super) fn same_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
+pub(super) fn same_route(ours: &netlink::Route, reported: &netlink::Route) -> bool {
     let gateways = |route: &netlink::Route| -> Vec<_> {
         route.hops.iter().filter_map(|hop| hop.gateway).collect()
     };
-    Key::of_route(ours) == Key::of_route(told)
-        && (ours.kind, ours.tos) == (told.kind, told.tos)
-        && (ours.metric.is_none() || ours.metric == told.metric)
-        && gateways(ours) == gateways(told)
+    Key::of_route(ours) == Key::of_route(reported)
+        && (ours.kind, ours.tos) == (reported.kind, reported.tos)
+        && (ours.metric.is_none() || ours.metric == reported.metric)
+        && gateways(ours) == gateways(reported)
 }
 
 /// Whether a reported route is exactly ours, and not a similar one, such as a DHCP client's with the same gateway. Only
 /// IPv4 distinguishes routes by protocol and source address.
-pub(super) fn is_that_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
+pub(super) fn is_exact_route(ours: &netlink::Route, reported: &netlink::Route) -> bool {
     let is_ipv6 = ours.family() == Family::V6;
     let default_metric = if is_ipv6 { 1024 } else { 0 };
-    let mut hops = ours.hops.iter().zip(&told.hops);
-    same_route(ours, told)
-        && ours.metric.unwrap_or(default_metric) == told.metric.unwrap_or(default_metric)
+    let mut hops = ours.hops.iter().zip(&reported.hops);
+    same_route(ours, reported)
+        && ours.metric.unwrap_or(default_metric) == reported.metric.unwrap_or(default_metric)
         && hops.all(|(hop, other)| hop.ifindex.is_none() || hop.ifindex == other.ifindex)
-        && (is_ipv6 || (ours.protocol, ours.prefsrc) == (told.protocol, told.prefsrc))
+        && (is_ipv6 || (ours.protocol, ours.prefsrc) == (reported.protocol, reported.prefsrc))
 }
 
 /// Whether a reported rule is ours.
-pub(super) fn same_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
+pub(super) fn same_rule(ours: &netlink::Rule, reported: &netlink::Rule) -> bool {
     (ours.family, ours.priority, ours.from, ours.to, &ours.iif, &ours.oif, ours.fwmark)
-        == (told.family, told.priority, told.from, told.to, &told.iif, &told.oif, told.fwmark)
-        && (ours.action == told.action
-            || ours.l3mdev && matches!(told.action, RuleAction::Lookup(_)))
+        == (
+            reported.family,
+            reported.priority,
+            reported.from,
+            reported.to,
+            &reported.iif,
+            &reported.oif,
+            reported.fwmark,
+        )
+        && (ours.action == reported.action
+            || ours.l3mdev && matches!(reported.action, RuleAction::Lookup(_)))
 }
 
 /// Whether a reported rule is exactly ours, and not a similar one with the same priority.
-pub(super) fn is_that_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
-    same_rule(ours, told)
+pub(super) fn is_exact_rule(ours: &netlink::Rule, reported: &netlink::Rule) -> bool {
+    same_rule(ours, reported)
         && (ours.tos, ours.ip_proto, &ours.sport, &ours.dport, &ours.uid_range)
-            == (told.tos, told.ip_proto, &told.sport, &told.dport, &told.uid_range)
-        && ours.suppress_prefixlength == told.suppress_prefixlength
-        && ours.protocol == told.protocol
+            == (
+                reported.tos,
+                reported.ip_proto,
+                &reported.sport,
+                &reported.dport,
+                &reported.uid_range,
+            )
+        && ours.suppress_prefixlength == reported.suppress_prefixlength
+        && ours.protocol == reported.protocol
 }

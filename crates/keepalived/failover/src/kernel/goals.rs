@@ -9,9 +9,9 @@ use vrrp::Time;
 use super::Owner;
 
 /// Initial backoff, and the minimum time between two attempts.
-const FIRST: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum backoff: limits the delay after changes without an event.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// A desired condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub(crate) enum Goal {
     /// A removed object is gone: the id of the removal.
     Absent(u64),
     /// Links and addresses are up to date: needed after lost events.
-    Known,
+    Resync,
     /// The virtual routers' interfaces are as configured.
     Devices,
     /// The firewall rules are as configured.
@@ -49,14 +49,19 @@ pub(super) struct Goals {
 impl Goals {
     /// An attempt failed: the next one follows after twice the last pause.
     pub(super) fn refused(&mut self, goal: Goal, now: Time) {
-        let pause =
-            self.unmet.get(&goal).map_or(FIRST, |last| (last.pause * 2).clamp(FIRST, LONGEST));
-        self.set(goal, UnmetGoal { at: Some(now + pause), not_before: now + FIRST, pause });
+        let pause = self
+            .unmet
+            .get(&goal)
+            .map_or(MIN_BACKOFF, |last| (last.pause * 2).clamp(MIN_BACKOFF, MAX_BACKOFF));
+        self.set(goal, UnmetGoal { at: Some(now + pause), not_before: now + MIN_BACKOFF, pause });
     }
 
     /// Schedules the next attempt after a fixed pause.
-    pub(super) fn put_off(&mut self, goal: Goal, now: Time, pause: Duration) {
-        self.set(goal, UnmetGoal { at: Some(now + pause), not_before: now + pause, pause: FIRST });
+    pub(super) fn postpone(&mut self, goal: Goal, now: Time, pause: Duration) {
+        self.set(
+            goal,
+            UnmetGoal { at: Some(now + pause), not_before: now + pause, pause: MIN_BACKOFF },
+        );
     }
 
     fn set(&mut self, goal: Goal, unmet: UnmetGoal) {
@@ -132,32 +137,32 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_limit_and_events_shorten_them() {
+    fn backoff_grows_to_a_limit_and_events_shorten_it() {
         let mut goals = Goals::default();
         let (mut now, mut pauses) = (at(0), Vec::new());
         for _ in 0..11 {
-            goals.refused(Goal::Known, now);
+            goals.refused(Goal::Resync, now);
             let next = goals.poll_timeout().unwrap();
-            assert_eq!(goals.due(next), [Goal::Known]);
+            assert_eq!(goals.due(next), [Goal::Resync]);
             assert_eq!(goals.poll_timeout(), None);
             pauses.push(next.since(now).as_millis());
             now = next;
         }
         assert_eq!(pauses, [100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000]);
-        goals.refused(Goal::Known, now);
+        goals.refused(Goal::Resync, now);
         // At most ten attempts a second, however many events arrive.
         goals.expedite(now);
-        assert_eq!(goals.poll_timeout(), Some(now + FIRST));
-        goals.put_off(Goal::Known, now, Duration::from_secs(1));
+        assert_eq!(goals.poll_timeout(), Some(now + MIN_BACKOFF));
+        goals.postpone(Goal::Resync, now, Duration::from_secs(1));
         goals.expedite(now);
         assert_eq!(goals.poll_timeout(), Some(now + Duration::from_secs(1)));
-        goals.met(Goal::Known);
+        goals.met(Goal::Resync);
         assert!(goals.is_empty());
         assert_eq!(goals.poll_timeout(), None);
     }
 
     #[test]
-    fn an_owner_takes_its_own_wishes_along() {
+    fn dropping_an_owner_drops_only_its_goals() {
         let (a, b) = (Owner::Static, Owner::Router(vrrp::RouterId(1)));
         let mut goals = Goals::default();
         for goal in [Goal::Present(a, 0), Goal::Present(a, 7), Goal::Present(b, 0)] {

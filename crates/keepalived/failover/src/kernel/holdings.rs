@@ -9,68 +9,70 @@ use sorting::Arrange as _;
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Form, Key};
+use super::form::{Key, Object};
 use super::goals::Goal;
 use super::hops::Hops;
 use super::repair::Budget;
 use super::{KernelState, Owner};
-use crate::plan::Holding;
-use crate::report::What;
+use crate::plan::ObjectSet;
+use crate::report::ObjectKind;
 use crate::text;
 
 /// An address, route or rule of an owner.
 #[derive(Debug)]
-pub(super) struct Piece {
-    what: What,
+pub(super) struct Entry {
+    kind: ObjectKind,
     pub(super) text: String,
     /// Restore it when another program removes it.
     pub(super) tracked: bool,
     /// The netlink type as last added; `None` while its interface does not exist.
-    pub(super) form: Option<Form>,
+    pub(super) object: Option<Object>,
     /// It exists in the kernel.
     pub(super) set: bool,
     /// We added it (or may have, if the response was lost): it is removed when no owner needs it.
     pub(super) ours: bool,
     /// It existed before us and belongs to the machine. If it is removed it is restored, but it
     /// stays when we stop.
-    pub(super) stood_before: bool,
+    pub(super) preexisting: bool,
     /// The machine removed its own IPv6 address, which had another prefix, and may be about to add it again. The value
     /// is whether the link was up at the last check.
-    pub(super) left_to_ifup: Option<bool>,
+    pub(super) ifup_wait: Option<bool>,
     /// Another program removed it, and it is not tracked.
-    pub(super) given_up: bool,
+    pub(super) abandoned: bool,
     /// It is an IPv6 route whose source address was gone: the kernel may have kept it without one.
     pub(super) lost_source: bool,
     /// For a route that leaves the interfaces to the kernel: the one chosen for each hop. Empty if unknown.
     pub(super) chosen: Vec<Option<u32>>,
     /// For an IPv6 route: its previous interface, which no longer leads to the gateway. The route may still be there.
-    pub(super) former_way: Option<u32>,
+    pub(super) former_interface: Option<u32>,
     /// The request that adds it is queued.
-    pub(super) asked: bool,
+    pub(super) is_queued: bool,
     pub(super) repaired: u32,
     /// The netlink port that last removed it, if the kernel reported one, and when.
     pub(super) removed: Option<(Option<u32>, Time)>,
     pub(super) budget: Budget,
     /// The last error, so that it is logged once.
-    pub(super) complaint: Option<String>,
+    pub(super) last_error: Option<String>,
 }
 
-impl Piece {
+impl Entry {
     /// Whether it should be added and can be.
     pub(super) fn is_missing(&self) -> bool {
-        self.form.is_some() && !self.set && !self.given_up
+        self.object.is_some() && !self.set && !self.abandoned
     }
 
     /// Whether it is an IPv4 address of the machine. `ifdown` removes the address before it sets the link down, so a
     /// restored one would survive, and `ifup` fails if it finds the address.
-    pub(super) fn hinders_ifup(&self) -> bool {
-        self.stood_before && matches!(&self.form, Some(Form::Address(it)) if it.ip.is_ipv4())
+    pub(super) fn blocks_ifup(&self) -> bool {
+        self.preexisting && matches!(&self.object, Some(Object::Address(it)) if it.ip.is_ipv4())
     }
 
     /// The interface that the kernel has chosen, if it is an IPv6 route of ours with one hop.
-    pub(super) fn ipv6_way(&self) -> Option<u32> {
-        match (&self.form, self.chosen.as_slice()) {
-            (Some(Form::Route(route)), [way]) if self.ours && route.family() == Family::V6 => *way,
+    pub(super) fn ipv6_interface(&self) -> Option<u32> {
+        match (&self.object, self.chosen.as_slice()) {
+            (Some(Object::Route(route)), [via]) if self.ours && route.family() == Family::V6 => {
+                *via
+            }
             _ => None,
         }
     }
@@ -87,21 +89,21 @@ impl Piece {
         addresses: &Addresses,
         moves: &mut HashMap<(u32, IpAddr), Option<u32>>,
     ) -> bool {
-        let Some(way) = self.ipv6_way().filter(|_| self.set) else { return false };
-        let Some(Form::Route(route)) = &self.form else { return false };
+        let Some(via) = self.ipv6_interface().filter(|_| self.set) else { return false };
+        let Some(Object::Route(route)) = &self.object else { return false };
         let Some(gateway) = route.hops.first().and_then(|hop| hop.gateway) else { return false };
         let is_near = |it: &netlink::Address| {
             Network::new(it.peer.unwrap_or(it.ip), it.prefix_len).contains(&gateway)
         };
-        let near = *moves.entry((way, gateway)).or_insert_with(|| {
-            if addresses.of(way).any(is_near) {
+        let near = *moves.entry((via, gateway)).or_insert_with(|| {
+            if addresses.of(via).any(is_near) {
                 return None;
             }
             let near = addresses.all().find(|&it| is_near(it))?;
             let is_direct =
-                |hop: &netlink::NextHop| hop.ifindex == Some(way) && hop.gateway.is_none();
+                |hop: &netlink::NextHop| hop.ifindex == Some(via) && hop.gateway.is_none();
             // The kernel's own subnet route may outlast the notification that its address was removed.
-            let stays = kernel.route_to(gateway, way).is_some_and(|it| {
+            let stays = kernel.route_to(gateway, via).is_some_and(|it| {
                 it.protocol != KERNEL_PROTO
                     && it.destination.prefix >= near.prefix_len
                     && it.hops.iter().any(is_direct)
@@ -111,7 +113,7 @@ impl Piece {
         let Some(near) = near else { return false };
         // A route through such a tunnel never fails by itself. A VMAC is no reason to leave a working interface.
         if links.get(&near).is_some_and(|it| it.kind != LinkKind::Macvlan) {
-            self.former_way = Some(way);
+            self.former_interface = Some(via);
             self.chosen.clear();
         }
         true
@@ -120,7 +122,7 @@ impl Piece {
     /// Whether it is one of our IPv6 routes for which the kernel chose a VMAC. Unlike an IPv4 route, it stays there
     /// when the addresses are removed, and a BACKUP would send from the virtual MAC.
     pub(super) fn may_stay_on_vmac(&self, links: &HashMap<u32, Link>) -> bool {
-        let Some(Form::Route(route)) = &self.form else { return false };
+        let Some(Object::Route(route)) = &self.object else { return false };
         let is_vmac = |index| links.get(index).is_some_and(|it| it.kind == LinkKind::Macvlan);
         self.ours && route.family() == Family::V6 && self.chosen.iter().flatten().any(is_vmac)
     }
@@ -129,24 +131,24 @@ impl Piece {
 /// The desired objects of an owner.
 #[derive(Debug)]
 pub(super) struct Slot {
-    pub(super) holding: Holding,
-    pub(super) pieces: Vec<Piece>,
+    pub(super) objects: ObjectSet,
+    pub(super) entries: Vec<Entry>,
     pub(super) held: bool,
     /// Which hops its routes get.
     pub(super) hops: Hops,
 }
 
 impl Slot {
-    fn new(holding: Holding) -> Self {
-        let pieces = pieces(&holding);
-        Self { holding, pieces, held: false, hops: Hops::default() }
+    fn new(objects: ObjectSet) -> Self {
+        let entries = entries(&objects);
+        Self { objects, entries, held: false, hops: Hops::default() }
     }
 
     /// The kernel has removed everything on that interface.
     pub(super) fn interface_gone(&mut self, index: u32) {
-        for piece in &mut self.pieces {
-            if piece.form.as_ref().is_some_and(|form| form.interface() == Some(index)) {
-                (piece.set, piece.ours, piece.given_up) = (false, false, false);
+        for entry in &mut self.entries {
+            if entry.object.as_ref().is_some_and(|object| object.interface() == Some(index)) {
+                (entry.set, entry.ours, entry.abandoned) = (false, false, false);
             }
         }
     }
@@ -154,16 +156,16 @@ impl Slot {
 
 impl KernelState {
     /// Sets the desired objects of an owner. If it holds them now, the difference is applied.
-    pub(crate) fn define(&mut self, owner: Owner, holding: Holding) {
-        if self.slots.get(&owner).is_some_and(|slot| slot.holding == holding) {
+    pub(crate) fn define(&mut self, owner: Owner, objects: ObjectSet) {
+        if self.slots.get(&owner).is_some_and(|slot| slot.objects == objects) {
             return;
         }
-        self.unlist(owner);
+        self.remove_from_index(owner);
         // Queued requests belong to the old list; objects that they would have added are added
         // below.
-        self.stop_asking(owner);
+        self.cancel_additions(owner);
         let hops = self.slots.get(&owner).map(|slot| slot.hops).unwrap_or_default();
-        let old = self.slots.insert(owner, Slot { hops, ..Slot::new(holding) });
+        let old = self.slots.insert(owner, Slot { hops, ..Slot::new(objects) });
         let Some(mut old) = old.filter(|old| old.held) else { return };
         self.redefined = true;
         self.moved = true;
@@ -172,72 +174,77 @@ impl KernelState {
         if let Some(slot) = self.slots.get_mut(&owner) {
             slot.held = true;
             // An address of the machine becomes a virtual one if the router is no longer its owner.
-            let of_the_machine = slot.holding.may_be_the_machines();
-            let is_settled = |it: &Piece| !it.is_missing() && (of_the_machine || !it.stood_before);
-            let mut places: HashMap<Key, Vec<usize>> = HashMap::new();
-            for (index, piece) in old.pieces.iter().enumerate() {
-                if let Some(form) = &piece.form {
-                    places.entry(form.key()).or_default().push(index);
+            let may_belong_to_host = slot.objects.may_belong_to_host();
+            let is_settled =
+                |it: &Entry| !it.is_missing() && (may_belong_to_host || !it.preexisting);
+            let mut positions: HashMap<Key, Vec<usize>> = HashMap::new();
+            for (index, entry) in old.entries.iter().enumerate() {
+                if let Some(object) = &entry.object {
+                    positions.entry(object.key()).or_default().push(index);
                 }
             }
-            for (index, piece) in slot.pieces.iter_mut().enumerate() {
-                let Some(form) = &piece.form else { continue };
+            for (index, entry) in slot.entries.iter_mut().enumerate() {
+                let Some(object) = &entry.object else { continue };
                 // Routes to one destination share a key, and so do rules of one priority.
-                let alike = places.get(&form.key()).map_or(&[][..], Vec::as_slice);
-                let equal = alike.iter().rfind(|&&place| old.pieces[place].form == piece.form);
-                let known = equal.or(alike.last()).and_then(|&place| old.pieces.get_mut(place));
-                let known = known.and_then(|known| known.form.clone().map(|form| (known, form)));
+                let similar = positions.get(&object.key()).map_or(&[][..], Vec::as_slice);
+                let equal =
+                    similar.iter().rfind(|&&position| old.entries[position].object == entry.object);
+                let known =
+                    equal.or(similar.last()).and_then(|&position| old.entries.get_mut(position));
+                let known =
+                    known.and_then(|known| known.object.clone().map(|object| (known, object)));
                 match known {
                     // Objects in both lists stay untouched.
-                    Some((known, old)) if old == *form && is_settled(known) => {
-                        known.form = None;
-                        piece.set = known.set;
-                        piece.ours = known.ours;
-                        piece.stood_before = known.stood_before;
-                        piece.given_up = known.given_up && !piece.tracked;
-                        piece.chosen = std::mem::take(&mut known.chosen);
-                        piece.repaired = known.repaired;
-                        piece.budget = known.budget;
+                    Some((known, old)) if old == *object && is_settled(known) => {
+                        known.object = None;
+                        entry.set = known.set;
+                        entry.ours = known.ours;
+                        entry.preexisting = known.preexisting;
+                        entry.abandoned = known.abandoned && !entry.tracked;
+                        entry.chosen = std::mem::take(&mut known.chosen);
+                        entry.repaired = known.repaired;
+                        entry.budget = known.budget;
                     }
                     known => {
-                        piece.lost_source = known.as_ref().is_some_and(|(it, _)| it.lost_source);
-                        let old = known.filter(|(known, old)| known.ours && old.same(form));
-                        piece.ours = old.is_some();
-                        piece.former_way = old.as_ref().and_then(|(it, _)| it.former_way);
-                        let lost = old.and_then(|(_, old)| form.interrupts(&old));
+                        entry.lost_source = known.as_ref().is_some_and(|(it, _)| it.lost_source);
+                        let old = known.filter(|(known, old)| known.ours && old.same(object));
+                        entry.ours = old.is_some();
+                        entry.former_interface =
+                            old.as_ref().and_then(|(it, _)| it.former_interface);
+                        let lost = old.and_then(|(_, old)| object.interrupts(&old));
                         self.lost.extend(lost.map(|ip| (owner, ip)));
-                        additions.push((index, form.clone()));
+                        additions.push((index, object.clone()));
                     }
                 }
             }
         }
-        self.list(owner);
+        self.add_to_index(owner);
         // An IPv4 address can exist with two prefixes: add the new one before removing the old one,
         // so that the address never disappears. This is not possible for other objects.
-        let (first, later) = additions
-            .into_iter()
-            .partition::<Vec<_>, _>(|(_, form)| matches!(form, Form::Address(a) if a.ip.is_ipv4()));
+        let (first, later) = additions.into_iter().partition::<Vec<_>, _>(
+            |(_, object)| matches!(object, Object::Address(a) if a.ip.is_ipv4()),
+        );
         let mut removals = Vec::new();
-        for piece in old.pieces.into_iter().filter(|piece| piece.ours) {
-            let Some(form) = piece.form else { continue };
-            if !self.transfer(&form) {
-                removals.push((piece.text, form));
+        for entry in old.entries.into_iter().filter(|entry| entry.ours) {
+            let Some(object) = entry.object else { continue };
+            if !self.transfer(&object) {
+                removals.push((entry.text, object));
             }
         }
-        for (_, form) in removals.iter().filter(|_| owner == Owner::Static) {
-            self.let_a_static_first(form);
+        for (_, object) in removals.iter().filter(|_| owner == Owner::Static) {
+            self.move_behind_static(object);
         }
-        let leaving: HashSet<Key> = removals.iter().map(|(_, form)| form.key()).collect();
+        let leaving: HashSet<Key> = removals.iter().map(|(_, object)| object.key()).collect();
         let (late, early) =
-            first.into_iter().partition::<Vec<_>, _>(|(_, form)| leaving.contains(&form.key()));
+            first.into_iter().partition::<Vec<_>, _>(|(_, object)| leaving.contains(&object.key()));
         for (index, _) in early {
-            self.ask(owner, index);
+            self.queue_add(owner, index);
         }
-        for (text, form) in removals {
-            self.remove(owner, text, form);
+        for (text, object) in removals {
+            self.remove(owner, text, object);
         }
         for (index, _) in late.into_iter().chain(later) {
-            self.ask(owner, index);
+            self.queue_add(owner, index);
         }
     }
 
@@ -249,59 +256,59 @@ impl KernelState {
 
     /// Adds the owner's objects to the kernel.
     pub(crate) fn hold(&mut self, owner: Owner) {
-        self.unlist(owner);
+        self.remove_from_index(owner);
         self.resolve(owner);
         let Some(slot) = self.slots.get_mut(&owner) else { return };
         slot.held = true;
         self.moved = true;
-        for piece in &mut slot.pieces {
-            piece.budget = Budget::default();
-            piece.given_up = false;
+        for entry in &mut slot.entries {
+            entry.budget = Budget::default();
+            entry.abandoned = false;
             // An earlier process may have added it.
-            if let Some(Form::Address(address)) = &piece.form
+            if let Some(Object::Address(address)) = &entry.object
                 && self.addresses.is_set(address)
             {
-                (piece.set, piece.ours) = (true, true);
+                (entry.set, entry.ours) = (true, true);
             }
-            if let Some(form @ Form::Route(route)) = &piece.form {
-                piece.lost_source |=
+            if let Some(object @ Object::Route(route)) = &entry.object {
+                entry.lost_source |=
                     route.prefsrc.is_some_and(|ip| ip.is_ipv6() && !self.addresses.has(ip));
-                if !self.inherited_ways.is_empty()
-                    && let Some(chosen) = self.inherited_ways.get(&form.name())
+                if !self.inherited_hops.is_empty()
+                    && let Some(chosen) = self.inherited_hops.get(&object.name())
                 {
-                    piece.chosen.clone_from(chosen);
+                    entry.chosen.clone_from(chosen);
                 }
             }
         }
-        let count = slot.pieces.len();
+        let count = slot.entries.len();
         self.held.reserve(count);
         self.queue.reserve(count);
-        self.list(owner);
+        self.add_to_index(owner);
         for index in 0..count {
-            self.ask(owner, index);
+            self.queue_add(owner, index);
         }
     }
 
     /// Removes the owner's objects from the kernel.
     pub(crate) fn withdraw(&mut self, owner: Owner) {
-        self.unlist(owner);
+        self.remove_from_index(owner);
         // Additions that are still queued must not be sent after the removal.
-        self.stop_asking(owner);
+        self.cancel_additions(owner);
         let Some(slot) = self.slots.get_mut(&owner) else { return };
         self.moved |= std::mem::take(&mut slot.held);
         slot.hops = Hops::default();
         let mut gone = Vec::new();
-        for piece in &mut slot.pieces {
-            (piece.set, piece.former_way) = (false, None);
-            piece.chosen.clear();
-            if std::mem::take(&mut piece.ours)
-                && let Some(form) = &piece.form
+        for entry in &mut slot.entries {
+            (entry.set, entry.former_interface) = (false, None);
+            entry.chosen.clear();
+            if std::mem::take(&mut entry.ours)
+                && let Some(object) = &entry.object
             {
-                gone.push((piece.text.clone(), form.clone()));
+                gone.push((entry.text.clone(), object.clone()));
             }
         }
-        for (text, form) in in_order_of_removal(gone) {
-            self.remove_unless_shared(owner, text, form);
+        for (text, object) in in_order_of_removal(gone) {
+            self.remove_unless_shared(owner, text, object);
         }
     }
 
@@ -310,40 +317,40 @@ impl KernelState {
         self.sweep_where(owner, |_| true);
     }
 
-    pub(super) fn sweep_where(&mut self, owner: Owner, is_wanted: fn(&Form) -> bool) {
+    pub(super) fn sweep_where(&mut self, owner: Owner, is_wanted: fn(&Object) -> bool) {
         self.resolve(owner);
         let Some(slot) = self.slots.get(&owner).filter(|slot| !slot.held) else { return };
         let mut found = Vec::new();
-        for piece in &slot.pieces {
-            let Some(form) = piece.form.as_ref().filter(|it| is_wanted(it)) else { continue };
-            let left = match form {
-                Form::Address(a) => {
-                    self.addresses.get(a).is_some() && self.must_go(form, &slot.holding)
+        for entry in &slot.entries {
+            let Some(object) = entry.object.as_ref().filter(|it| is_wanted(it)) else { continue };
+            let left = match object {
+                Object::Address(a) => {
+                    self.addresses.get(a).is_some() && self.must_remove(object, &slot.objects)
                 }
                 // Deleting a missing route or rule only costs a refused request.
-                Form::Route(..) | Form::Rule(_) => self.must_go(form, &slot.holding),
+                Object::Route(..) | Object::Rule(_) => self.must_remove(object, &slot.objects),
             };
-            if left && self.places_of(form).next().is_none() {
-                found.push((piece.text.clone(), form.clone()));
+            if left && self.holders_of(object).next().is_none() {
+                found.push((entry.text.clone(), object.clone()));
             }
         }
-        for (text, form) in in_order_of_removal(found) {
-            self.remove(owner, text, form);
+        for (text, object) in in_order_of_removal(found) {
+            self.remove(owner, text, object);
         }
     }
 
     /// After interfaces have changed, adds the missing or changed objects of the owners that `concerns` selects.
-    pub(super) fn look_up_interfaces(&mut self, concerns: impl Fn(&Holding) -> bool) {
-        let held = self.slots.iter().filter(|(_, slot)| slot.held && concerns(&slot.holding));
-        let held: Vec<_> = held.map(|(owner, slot)| (*owner, slot.pieces.len())).collect();
+    pub(super) fn look_up_interfaces(&mut self, concerns: impl Fn(&ObjectSet) -> bool) {
+        let held = self.slots.iter().filter(|(_, slot)| slot.held && concerns(&slot.objects));
+        let held: Vec<_> = held.map(|(owner, slot)| (*owner, slot.entries.len())).collect();
         for (owner, count) in held {
-            self.unlist(owner);
+            self.remove_from_index(owner);
             self.resolve(owner);
-            self.list(owner);
+            self.add_to_index(owner);
             for index in 0..count {
                 // Refused requests have their own retry time.
                 if !self.goals.is_unmet(Goal::Present(owner, index)) {
-                    self.ask(owner, index);
+                    self.queue_add(owner, index);
                 }
             }
         }
@@ -351,57 +358,59 @@ impl KernelState {
 
     // ---- index of held objects --------------------------------------------------------------
 
-    pub(super) fn piece_mut(&mut self, owner: Owner, index: usize) -> Option<&mut Piece> {
-        self.slots.get_mut(&owner)?.pieces.get_mut(index)
+    pub(super) fn entry_mut(&mut self, owner: Owner, index: usize) -> Option<&mut Entry> {
+        self.slots.get_mut(&owner)?.entries.get_mut(index)
     }
 
     /// The entries of all owners that hold this object.
-    pub(super) fn places_of<'a>(
+    pub(super) fn holders_of<'a>(
         &'a self,
-        form: &'a Form,
-    ) -> impl Iterator<Item = ((Owner, usize), &'a Piece)> {
-        self.held.get(&form.key()).into_iter().flatten().filter_map(move |&(owner, index)| {
-            let piece = self.slots.get(&owner)?.pieces.get(index)?;
-            piece.form.as_ref()?.same(form).then_some(((owner, index), piece))
+        object: &'a Object,
+    ) -> impl Iterator<Item = ((Owner, usize), &'a Entry)> {
+        self.held.get(&object.key()).into_iter().flatten().filter_map(move |&(owner, index)| {
+            let entry = self.slots.get(&owner)?.entries.get(index)?;
+            entry.object.as_ref()?.same(object).then_some(((owner, index), entry))
         })
     }
 
     /// Transfers an object to other owners that need exactly the same. `false` if there are none.
-    pub(super) fn transfer(&mut self, form: &Form) -> bool {
-        let heirs: Vec<_> = self
-            .places_of(form)
-            .filter(|(_, piece)| piece.form.as_ref().is_some_and(|it| !it.needs_removal_of(form)))
-            .map(|(place, _)| place)
+    pub(super) fn transfer(&mut self, object: &Object) -> bool {
+        let holders: Vec<_> = self
+            .holders_of(object)
+            .filter(|(_, entry)| {
+                entry.object.as_ref().is_some_and(|it| !it.needs_removal_of(object))
+            })
+            .map(|(position, _)| position)
             .collect();
-        for &(owner, index) in &heirs {
-            if let Some(piece) = self.piece_mut(owner, index) {
-                piece.ours = true;
+        for &(owner, index) in &holders {
+            if let Some(entry) = self.entry_mut(owner, index) {
+                entry.ours = true;
             }
         }
-        !heirs.is_empty()
+        !holders.is_empty()
     }
 
     /// Removes an object unless other owners need it.
-    fn remove_unless_shared(&mut self, owner: Owner, text: String, form: Form) {
-        if !self.transfer(&form) {
-            self.remove(owner, text, form);
+    fn remove_unless_shared(&mut self, owner: Owner, text: String, object: Object) {
+        if !self.transfer(&object) {
+            self.remove(owner, text, object);
         }
     }
 
-    fn list(&mut self, owner: Owner) {
+    fn add_to_index(&mut self, owner: Owner) {
         let Some(slot) = self.slots.get(&owner).filter(|slot| slot.held) else { return };
-        for (index, piece) in slot.pieces.iter().enumerate() {
-            if let Some(form) = &piece.form {
-                self.held.entry(form.key()).or_default().push((owner, index));
+        for (index, entry) in slot.entries.iter().enumerate() {
+            if let Some(object) = &entry.object {
+                self.held.entry(object.key()).or_default().push((owner, index));
             }
         }
         self.check_duplicates |= !self.duplicates.is_empty();
     }
 
-    fn unlist(&mut self, owner: Owner) {
+    fn remove_from_index(&mut self, owner: Owner) {
         let Some(slot) = self.slots.get(&owner).filter(|slot| slot.held) else { return };
-        for form in slot.pieces.iter().filter_map(|piece| piece.form.as_ref()) {
-            let key = form.key();
+        for object in slot.entries.iter().filter_map(|entry| entry.object.as_ref()) {
+            let key = object.key();
             if let Some(list) = self.held.get_mut(&key) {
                 list.retain(|(of, _)| *of != owner);
                 if list.is_empty() {
@@ -419,80 +428,80 @@ impl KernelState {
         let (names, links) = (&self.names, &self.links);
         let index_of = |name: &str| names.get(name).copied();
         let table_of = |vrf: &str| links.get(names.get(vrf)?)?.vrf_table();
-        let holding = &slot.holding;
+        let objects = &slot.objects;
         let (mut addresses, mut routes, mut rules) =
-            (holding.addresses.iter(), holding.routes.iter(), holding.rules.iter());
-        for (index, piece) in slot.pieces.iter_mut().enumerate() {
-            let form = match piece.what {
-                What::Address => addresses.next().and_then(|address| {
+            (objects.addresses.iter(), objects.routes.iter(), objects.rules.iter());
+        for (index, entry) in slot.entries.iter_mut().enumerate() {
+            let object = match entry.kind {
+                ObjectKind::Address => addresses.next().and_then(|address| {
                     let (ifindex, kernel) = (index_of(address.device()?)?, address.kernel.clone());
-                    Some(Form::Address(netlink::Address { ifindex, ..kernel }))
+                    Some(Object::Address(netlink::Address { ifindex, ..kernel }))
                 }),
-                What::Route => {
+                ObjectKind::Route => {
                     let route = routes.next().and_then(|it| it.resolve(&index_of, &table_of));
-                    route.map(|it| Form::Route(slot.hops.of(it, links, &self.addresses)))
+                    route.map(|it| Object::Route(slot.hops.of(it, links, &self.addresses)))
                 }
-                What::Rule => rules.next().map(|rule| Form::Rule(rule.normalised())),
+                ObjectKind::Rule => rules.next().map(|rule| Object::Rule(rule.normalised())),
             };
-            if form != piece.form {
-                let old = std::mem::replace(&mut piece.form, form);
-                (piece.set, piece.given_up) = (false, false);
-                piece.chosen.clear();
-                if std::mem::take(&mut piece.asked)
+            if object != entry.object {
+                let old = std::mem::replace(&mut entry.object, object);
+                (entry.set, entry.abandoned) = (false, false);
+                entry.chosen.clear();
+                if std::mem::take(&mut entry.is_queued)
                     || self.goals.is_unmet(Goal::Present(owner, index))
                 {
                     obsolete.insert(Goal::Present(owner, index));
                 }
-                if std::mem::take(&mut piece.ours) {
-                    stray.extend(old.map(|form| (piece.text.clone(), form)));
+                if std::mem::take(&mut entry.ours) {
+                    stray.extend(old.map(|object| (entry.text.clone(), object)));
                 }
             }
         }
         if !obsolete.is_empty() {
             self.drop_requests(&obsolete);
         }
-        for (text, form) in stray {
-            self.remove_unless_shared(owner, text, form);
+        for (text, object) in stray {
+            self.remove_unless_shared(owner, text, object);
         }
     }
 
     // ---- queries ----------------------------------------------------------------------------
 
     /// Whether an object exists in the kernel, and how often it was restored.
-    pub(crate) fn state_of(&self, owner: Owner, what: What, index: usize) -> (bool, u32) {
+    pub(crate) fn state_of(&self, owner: Owner, kind: ObjectKind, index: usize) -> (bool, u32) {
         let Some(slot) = self.slots.get(&owner) else { return (false, 0) };
-        let (addresses, routes) = (slot.holding.addresses.len(), slot.holding.routes.len());
-        let place = match what {
-            What::Address => index,
-            What::Route => addresses + index,
-            What::Rule => addresses + routes + index,
+        let (addresses, routes) = (slot.objects.addresses.len(), slot.objects.routes.len());
+        let position = match kind {
+            ObjectKind::Address => index,
+            ObjectKind::Route => addresses + index,
+            ObjectKind::Rule => addresses + routes + index,
         };
-        slot.pieces.get(place).map_or((false, 0), |piece| (piece.set, piece.repaired))
+        slot.entries.get(position).map_or((false, 0), |entry| (entry.set, entry.repaired))
     }
 
     /// Missing static objects, which belong to no instance, with the kernel's error if any.
     pub(crate) fn missing_statics(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let slot = self.slots.get(&Owner::Static).filter(|slot| slot.held);
         slot.into_iter()
-            .flat_map(|slot| &slot.pieces)
-            .filter(|piece| !piece.set && !piece.given_up)
-            .map(|piece| (piece.text.as_str(), piece.complaint.as_deref()))
+            .flat_map(|slot| &slot.entries)
+            .filter(|entry| !entry.set && !entry.abandoned)
+            .map(|entry| (entry.text.as_str(), entry.last_error.as_deref()))
     }
 
     /// The addresses that routers with `no_accept` hold, and those of any router whose removal is pending.
-    pub(crate) fn addresses_to_close(&self) -> HashSet<IpAddr> {
+    pub(crate) fn blocked_addresses(&self) -> HashSet<IpAddr> {
         let is_router = |owner: &Owner| matches!(owner, Owner::Router(_));
-        let held = self.slots.values().filter(|slot| slot.held && slot.holding.is_closed);
-        let held = held.flat_map(|slot| &slot.holding.addresses).map(|it| it.kernel.ip);
-        let leaving = self.removals.values().filter_map(|removal| match &removal.form {
-            Form::Address(address) if is_router(&removal.owner) => Some(address.ip),
+        let held = self.slots.values().filter(|slot| slot.held && slot.objects.is_blocked);
+        let held = held.flat_map(|slot| &slot.objects.addresses).map(|it| it.kernel.ip);
+        let leaving = self.removals.values().filter_map(|removal| match &removal.object {
+            Object::Address(address) if is_router(&removal.owner) => Some(address.ip),
             _ => None,
         });
         held.chain(leaving).collect()
     }
 
-    /// Whether [`Self::addresses_to_close`] may have changed since the last call.
-    pub(crate) fn addresses_moved(&mut self) -> bool {
+    /// Whether [`Self::blocked_addresses`] may have changed since the last call.
+    pub(crate) fn take_blocked_changed(&mut self) -> bool {
         let left = !self.is_sending() && std::mem::take(&mut self.left);
         std::mem::take(&mut self.moved) || left
     }
@@ -501,10 +510,10 @@ impl KernelState {
     /// owner holds, that were there before, or that another interface has too.
     pub(crate) fn leaving_addresses(&self, owner: Owner) -> Vec<IpAddr> {
         let mut removed = BTreeMap::<IpAddr, u32>::new();
-        for piece in self.slots.get(&owner).into_iter().flat_map(|slot| &slot.pieces) {
-            if let Some(form @ Form::Address(address)) = &piece.form
-                && piece.ours
-                && self.places_of(form).all(|((holder, _), _)| holder == owner)
+        for entry in self.slots.get(&owner).into_iter().flat_map(|slot| &slot.entries) {
+            if let Some(object @ Object::Address(address)) = &entry.object
+                && entry.ours
+                && self.holders_of(object).all(|((holder, _), _)| holder == owner)
             {
                 *removed.entry(address.ip).or_default() += 1;
             }
@@ -519,47 +528,48 @@ impl KernelState {
             .get(&owner)
             .filter(|slot| slot.held)
             .into_iter()
-            .flat_map(|slot| &slot.pieces)
-            .filter_map(|piece| match &piece.form {
-                Some(Form::Address(address)) => Some(address),
+            .flat_map(|slot| &slot.entries)
+            .filter_map(|entry| match &entry.object {
+                Some(Object::Address(address)) => Some(address),
                 _ => None,
             })
     }
 }
 
-fn pieces(holding: &Holding) -> Vec<Piece> {
-    let piece = |what, text, tracked| Piece {
-        what,
+fn entries(objects: &ObjectSet) -> Vec<Entry> {
+    let entry = |kind, text, tracked| Entry {
+        kind,
         text,
         tracked,
-        form: None,
+        object: None,
         set: false,
         ours: false,
-        stood_before: false,
-        left_to_ifup: None,
-        given_up: false,
+        preexisting: false,
+        ifup_wait: None,
+        abandoned: false,
         lost_source: false,
         chosen: Vec::new(),
-        former_way: None,
-        asked: false,
+        former_interface: None,
+        is_queued: false,
         repaired: 0,
         removed: None,
         budget: Budget::default(),
-        complaint: None,
+        last_error: None,
     };
     let addresses =
-        holding.addresses.iter().map(|a| piece(What::Address, text::address(a), !a.no_track));
-    let routes = holding.routes.iter().map(|r| piece(What::Route, text::route(r), !r.no_track));
-    let rules = holding.rules.iter().map(|r| piece(What::Rule, text::rule(r), !r.no_track));
+        objects.addresses.iter().map(|a| entry(ObjectKind::Address, text::address(a), !a.no_track));
+    let routes =
+        objects.routes.iter().map(|r| entry(ObjectKind::Route, text::route(r), !r.no_track));
+    let rules = objects.rules.iter().map(|r| entry(ObjectKind::Rule, text::rule(r), !r.no_track));
     addresses.chain(routes).chain(rules).collect()
 }
 
 /// Takes objects in the order of their addition. Rules and routes go first, because they depend on the addresses.
 /// A narrow rule goes before a wide one, for which the kernel could take it.
-fn in_order_of_removal(mut objects: Vec<(String, Form)>) -> Vec<(String, Form)> {
+fn in_order_of_removal(mut objects: Vec<(String, Object)>) -> Vec<(String, Object)> {
     objects.reverse();
-    objects.arrange_by_key(|(_, form)| match form {
-        Form::Rule(rule) => Reverse(rule.details()),
+    objects.arrange_by_key(|(_, object)| match object {
+        Object::Rule(rule) => Reverse(rule.details()),
         _ => Reverse(0),
     });
     objects

@@ -13,7 +13,7 @@ use super::addresses::Addresses;
 pub(super) enum Hops {
     /// All hops whose interface is up. A gateway need not be in one of our subnets, because a route may lead there.
     #[default]
-    SwitchedOn,
+    Up,
     /// The kernel has refused those: only the hops that one of our addresses can reach.
     Addressed,
 }
@@ -30,7 +30,7 @@ impl Hops {
             |index| links.get(&index).is_some_and(|link| link.flags.contains(LinkFlags::UP));
         let is_wanted = |hop: &NextHop| {
             hop.ifindex.is_none_or(is_up)
-                && (self == Self::SwitchedOn || is_addressed(hop, addresses, is_up))
+                && (self == Self::Up || is_addressed(hop, addresses, is_up))
         };
         if route.hops.len() > 1 && route.hops.iter().any(is_wanted) {
             route.hops.retain(is_wanted);

@@ -8,12 +8,12 @@ use std::net::IpAddr;
 use netlink::{AddressFlags, Link, LinkKind};
 use vrrp::Time;
 
-use super::form::{Form, Key};
+use super::form::{Key, Object};
 use super::{KernelState, Owner};
 use crate::vmac::is_on;
 
 /// Maximum number of subnets whose primary address is remembered.
-const MOST_FIRST: usize = 4096;
+const MAX_PRIMARIES: usize = 4096;
 
 /// An IPv4 subnet on an interface: its index, the network, the length of the prefix.
 pub(super) type Subnet = (u32, u32, u8);
@@ -24,23 +24,24 @@ impl KernelState {
     pub(super) fn note_order(&mut self, address: &netlink::Address) {
         let is_foreign = self.is_foreign(address);
         let is_listed = || {
-            let form = Form::Address(address.clone());
-            self.places_of(&form).any(|(_, piece)| piece.stood_before)
-                || self.is_static(address) && self.was_first(address)
+            let object = Object::Address(address.clone());
+            self.holders_of(&object).any(|(_, entry)| entry.preexisting)
+                || self.is_static(address) && self.was_primary(address)
         };
         let Some(subnet) = subnet(address).filter(|_| is_foreign || is_listed()) else { return };
         if self.before(address).next().is_none() {
-            if is_foreign && (self.first.len() < MOST_FIRST || self.first.contains_key(&subnet)) {
+            if is_foreign && (self.first.len() < MAX_PRIMARIES || self.first.contains_key(&subnet))
+            {
                 self.first.insert(subnet, address.ip);
             }
         } else if self.ours_before(address).next().is_some() {
-            self.overtaken.insert(address.ifindex);
+            self.misordered.insert(address.ifindex);
         }
     }
 
     /// Remembers a static primary address that another program removed. The kernel reports the secondary ones first, so
     /// they are restored before it. An address that was only promoted does not replace the remembered one.
-    pub(super) fn note_static_first(&mut self, address: &netlink::Address) {
+    pub(super) fn note_static_primary(&mut self, address: &netlink::Address) {
         if self.is_static(address)
             && let Some(subnet) = subnet(address)
             && self.before(address).next().is_none()
@@ -58,12 +59,12 @@ impl KernelState {
 
     /// If a new address restores its subnet's route, moves the routes of VMACs behind it: with `arp_filter`, the
     /// interface replies for the machine's address only while its route is the first.
-    pub(super) fn let_the_parent_first(&mut self, address: &netlink::Address, now: Time) {
+    pub(super) fn move_vmacs_behind_parent(&mut self, address: &netlink::Address, now: Time) {
         if subnet(address).is_some_and(|it| self.left_to_vmacs.remove(&it)) {
             let above = self.on_vmacs_above(address);
             self.lost.extend(above.iter().map(|&((owner, _), ip)| (owner, ip)));
             self.keep_untracked_routes(|source| above.iter().any(|&(_, ip)| ip == source), now);
-            self.add_anew(above.into_iter().map(|(place, _)| place).collect());
+            self.readd(above.into_iter().map(|(position, _)| position).collect());
         }
     }
 
@@ -84,41 +85,41 @@ impl KernelState {
         let is_above = |link: &&Link| link.kind == LinkKind::Macvlan && is_on(link, parent);
         let above = self.links().filter(is_above).flat_map(|link| self.addresses.of(link.index));
         let near = above.filter(|it| it.ifindex != address.ifindex && route(it) == Some(wanted));
-        near.filter_map(|it| Some((self.place_of_ours(it)?, it.ip))).collect()
+        near.filter_map(|it| Some((self.our_entry(it)?, it.ip))).collect()
     }
 
     /// Records an object that we are about to remove, if it is a primary address.
-    pub(super) fn note_leaving(&mut self, form: &Form) {
-        self.first_leaving.extend(self.begun_by(form));
+    pub(super) fn note_leaving(&mut self, object: &Object) {
+        self.leaving_primaries.extend(self.primary_of(object));
     }
 
     /// A reload removes a static object. If another static address is to become primary, moves the virtual ones behind
     /// it: otherwise one of them would be promoted, and become the machine's source address.
-    pub(super) fn let_a_static_first(&mut self, form: &Form) {
-        let Some((begun, _)) = self.begun_by(form) else { return };
-        let is_near = |it: &&netlink::Address| subnet(it) == Some(begun);
+    pub(super) fn move_behind_static(&mut self, object: &Object) {
+        let Some((primary_subnet, _)) = self.primary_of(object) else { return };
+        let is_near = |it: &&netlink::Address| subnet(it) == Some(primary_subnet);
         if self.held_addresses(Owner::Static).any(|it| is_near(&it)) {
-            let is_of_machine = |it: &netlink::Address| {
-                self.is_foreign(it) || matches!(self.place_of_ours(it), Some((Owner::Static, _)))
+            let belongs_to_host = |it: &netlink::Address| {
+                self.is_foreign(it) || matches!(self.our_entry(it), Some((Owner::Static, _)))
             };
             // Those behind another address of the machine stay, because other programs' routes would be lost with them.
-            let near = self.addresses.of(begun.0).filter(is_near).skip(1);
-            let near = near.take_while(|it| !is_of_machine(it));
-            self.add_anew(near.filter_map(|it| self.place_of_ours(it)).collect());
+            let near = self.addresses.of(primary_subnet.0).filter(is_near).skip(1);
+            let near = near.take_while(|it| !belongs_to_host(it));
+            self.readd(near.filter_map(|it| self.our_entry(it)).collect());
         }
     }
 
     /// The subnet and the address, if this is a primary address.
-    fn begun_by(&self, form: &Form) -> Option<(Subnet, IpAddr)> {
-        let Form::Address(address) = form else { return None };
+    fn primary_of(&self, object: &Object) -> Option<(Subnet, IpAddr)> {
+        let Object::Address(address) = object else { return None };
         let subnet = subnet(address)?;
         self.before(address).next().is_none().then_some((subnet, address.ip))
     }
 
     /// Interfaces that need `promote_secondaries`. Either an address of the machine was added after ours (a network
     /// restart, late DHCP, a new address), or a primary address is being removed and others must stay.
-    pub(crate) fn overtaken(&mut self) -> BTreeSet<u32> {
-        let leaving = std::mem::take(&mut self.first_leaving);
+    pub(crate) fn take_misordered(&mut self) -> BTreeSet<u32> {
+        let leaving = std::mem::take(&mut self.leaving_primaries);
         if !leaving.is_empty() {
             let stays = |key: &Key| {
                 let &Key::Address(ifindex, ip, prefix_len) = key else { return None };
@@ -131,45 +132,46 @@ impl KernelState {
                 .filter(|it| self.is_foreign(it))
                 .map(Key::of_address)
                 .collect();
-            self.overtaken.extend(self.held.keys().chain(&foreign).filter_map(stays));
+            self.misordered.extend(self.held.keys().chain(&foreign).filter_map(stays));
         }
-        std::mem::take(&mut self.overtaken)
+        std::mem::take(&mut self.misordered)
     }
 
     /// If the machine's former primary address has returned behind ours, removes ours and adds them again behind it.
     /// Behind any other address ours stay in place, because routes that use them as the source would be lost. The
     /// interface must have `promote_secondaries`.
-    pub(crate) fn let_the_machine_first(&mut self, ifindex: u32, now: Time) {
+    pub(crate) fn move_behind_host_address(&mut self, ifindex: u32, now: Time) {
         // Without marks, another daemon's addresses look like the machine's, and both would reorder endlessly.
         if !self.marks {
             return;
         }
-        let first = self.addresses.of(ifindex).filter(|it| self.was_first(it));
+        let first = self.addresses.of(ifindex).filter(|it| self.was_primary(it));
         let own = first.filter(|it| self.is_foreign(it) || self.is_static(it));
-        let (places, leaving): (BTreeSet<_>, BTreeSet<_>) =
+        let (positions, leaving): (BTreeSet<_>, BTreeSet<_>) =
             own.flat_map(|address| self.ours_before(address)).unzip();
         self.keep_untracked_routes(|source| leaving.contains(&source), now);
-        self.add_anew(places);
+        self.readd(positions);
     }
 
     /// Removes addresses, which are then added again behind the others.
-    fn add_anew(&mut self, places: BTreeSet<(Owner, usize)>) {
-        for (owner, index) in places {
-            let piece = self.piece_mut(owner, index);
-            let known = piece.and_then(|it| it.form.clone().map(|form| (it.text.clone(), form)));
-            if let Some((text, form)) = known {
-                self.remove(owner, text, form);
+    fn readd(&mut self, positions: BTreeSet<(Owner, usize)>) {
+        for (owner, index) in positions {
+            let entry = self.entry_mut(owner, index);
+            let known =
+                entry.and_then(|it| it.object.clone().map(|object| (it.text.clone(), object)));
+            if let Some((text, object)) = known {
+                self.remove(owner, text, object);
             }
         }
     }
 
-    fn was_first(&self, address: &netlink::Address) -> bool {
+    fn was_primary(&self, address: &netlink::Address) -> bool {
         subnet(address).is_some_and(|it| self.first.get(&it) == Some(&address.ip))
     }
 
     fn is_static(&self, address: &netlink::Address) -> bool {
-        let places = self.held.get(&Key::of_address(address));
-        places.is_some_and(|all| all.iter().any(|(owner, _)| *owner == Owner::Static))
+        let positions = self.held.get(&Key::of_address(address));
+        positions.is_some_and(|all| all.iter().any(|(owner, _)| *owner == Owner::Static))
     }
 
     fn is_foreign(&self, address: &netlink::Address) -> bool {
@@ -193,15 +195,15 @@ impl KernelState {
         &'a self,
         address: &'a netlink::Address,
     ) -> impl Iterator<Item = ((Owner, usize), IpAddr)> + 'a {
-        self.before(address).map_while(|it| Some((self.place_of_ours(it)?, it.ip)))
+        self.before(address).map_while(|it| Some((self.our_entry(it)?, it.ip)))
     }
 
     /// The entry for which we added an address.
-    fn place_of_ours(&self, address: &netlink::Address) -> Option<(Owner, usize)> {
-        let mut places = self.held.get(&Key::of_address(address))?.iter().copied();
-        places.find(|&(owner, index)| {
-            let piece = self.slots.get(&owner).and_then(|slot| slot.pieces.get(index));
-            piece.is_some_and(|piece| piece.set && piece.ours)
+    fn our_entry(&self, address: &netlink::Address) -> Option<(Owner, usize)> {
+        let mut positions = self.held.get(&Key::of_address(address))?.iter().copied();
+        positions.find(|&(owner, index)| {
+            let entry = self.slots.get(&owner).and_then(|slot| slot.entries.get(index));
+            entry.is_some_and(|entry| entry.set && entry.ours)
         })
     }
 }

@@ -1,22 +1,22 @@
 //! Determines who added an object in the kernel. Objects that existed before us or were added by
 //! others are never removed, except for virtual addresses, which only the MASTER may have,
-//! whatever its priority is ([`KernelState::stays`] has the exceptions).
+//! whatever its priority is ([`KernelState::belongs_to_host`] has the exceptions).
 //!
 //! Addresses carry our mark where the kernel supports it (since 5.18), routes and rules carry our
 //! protocol number unless the configuration sets another. Objects without a mark are recorded in
-//! the state store by [name](Form::name), for the next process.
+//! the state store by [name](Object::name), for the next process.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use netlink::{Link, LinkFlags, Network, ROUTE_PROTO};
 
-use super::form::{Form, Key};
+use super::form::{Key, Object};
 use super::holdings::Slot;
 use super::hops::is_link_local;
 use super::{KernelState, Owner};
-use crate::announce::speakers;
-use crate::plan::Holding;
+use crate::announce::arp_links;
+use crate::plan::ObjectSet;
 
 impl KernelState {
     /// Takes over the unmarked objects of an earlier process.
@@ -25,65 +25,69 @@ impl KernelState {
     }
 
     /// The unmarked objects that we have added, if they have changed since the last call.
-    pub(crate) fn unmarked(&mut self) -> Option<Vec<String>> {
+    pub(crate) fn take_unmarked(&mut self) -> Option<Vec<String>> {
         if !std::mem::take(&mut self.unmarked_changed) {
             return None;
         }
-        let pieces = self.slots.values().flat_map(|slot| &slot.pieces);
-        let held = pieces.filter(|piece| piece.ours).filter_map(|piece| piece.form.as_ref());
-        let leaving = self.removals.values().map(|removal| &removal.form);
-        let names = held.chain(leaving).filter(|form| !self.tells_itself(form)).map(Form::name);
+        let entries = self.slots.values().flat_map(|slot| &slot.entries);
+        let held = entries.filter(|entry| entry.ours).filter_map(|entry| entry.object.as_ref());
+        let leaving = self.removals.values().map(|removal| &removal.object);
+        let names = held.chain(leaving).filter(|object| !self.is_marked(object)).map(Object::name);
         let names: BTreeSet<String> =
             names.chain(self.inherited.iter().flatten().cloned()).collect();
         Some(names.into_iter().collect())
     }
 
     /// Whether the object itself shows that it is ours.
-    pub(super) fn tells_itself(&self, form: &Form) -> bool {
-        match form {
-            Form::Address(address) => {
+    pub(super) fn is_marked(&self, object: &Object) -> bool {
+        match object {
+            Object::Address(address) => {
                 self.marks && self.addresses.get(address).is_none_or(netlink::Address::is_ours)
             }
-            _ => has_our_protocol(form),
+            _ => has_our_protocol(object),
         }
     }
 
     /// Whether we have added an existing object.
-    pub(super) fn is_ours(&self, form: &Form) -> bool {
-        let marked = match form {
-            Form::Address(address) => {
+    pub(super) fn is_ours(&self, object: &Object) -> bool {
+        let marked = match object {
+            Object::Address(address) => {
                 self.addresses.get(address).is_some_and(netlink::Address::is_ours)
             }
-            _ => has_our_protocol(form),
+            _ => has_our_protocol(object),
         };
         marked
-            || self.inherited.as_ref().is_some_and(|it| !it.is_empty() && it.contains(&form.name()))
-            || self.places_of(form).any(|(_, piece)| piece.ours)
+            || self
+                .inherited
+                .as_ref()
+                .is_some_and(|it| !it.is_empty() && it.contains(&object.name()))
+            || self.holders_of(object).any(|(_, entry)| entry.ours)
     }
 
     /// Whether an existing object must be removed when its owner does not hold it. That applies to all that we added,
     /// and to a virtual address from any source (a killed daemon, an administrator), because a BACKUP would reply for
     /// the MASTER. It also applies to a virtual route or rule with a private protocol number.
-    pub(super) fn must_go(&self, form: &Form, holding: &Holding) -> bool {
-        let Form::Address(address) = form else {
-            return self.is_ours(form) || (!holding.is_static && has_private_protocol(form));
+    pub(super) fn must_remove(&self, object: &Object, objects: &ObjectSet) -> bool {
+        let Object::Address(address) = object else {
+            return self.is_ours(object) || (!objects.is_static && has_private_protocol(object));
         };
-        self.is_ours(form) || self.addresses.get(address).is_some() && !self.stays(address, holding)
+        self.is_ours(object)
+            || self.addresses.get(address).is_some() && !self.belongs_to_host(address, objects)
     }
 
     /// Whether an address that we did not add belongs to the machine: it is configured as static, or the machine would
     /// be unreachable without it, because the instance's interface has no other.
-    fn stays(&self, address: &netlink::Address, holding: &Holding) -> bool {
-        let interface = holding.interface.as_deref().and_then(|name| self.index_of(name));
+    fn belongs_to_host(&self, address: &netlink::Address, objects: &ObjectSet) -> bool {
+        let interface = objects.interface.as_deref().and_then(|name| self.index_of(name));
         // A router needs no global IPv6 address of its own.
         let is_needed =
-            interface == Some(address.ifindex) && (address.ip.is_ipv4() || holding.is_owner);
-        holding.is_static || self.is_listed(address) || is_needed && self.is_only(address)
+            interface == Some(address.ifindex) && (address.ip.is_ipv4() || objects.is_owner);
+        objects.is_static || self.is_listed(address) || is_needed && self.is_only(address)
     }
 
     /// The entries of `static_ipaddress` for an interface. They may not be set yet.
     fn statics_of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> {
-        let all = self.slots.get(&Owner::Static).into_iter().flat_map(|it| &it.holding.addresses);
+        let all = self.slots.get(&Owner::Static).into_iter().flat_map(|it| &it.objects.addresses);
         all.filter(move |it| it.device().and_then(|name| self.index_of(name)) == Some(ifindex))
             .map(|it| &it.kernel)
     }
@@ -97,19 +101,19 @@ impl KernelState {
     fn is_only(&self, address: &netlink::Address) -> bool {
         // An owner's address is its real one in that subnet. `rp_filter` drops adverts from another subnet, so it would
         // remain a second MASTER.
-        let owners = self.slots.values().filter(|it| it.holding.is_owner);
+        let owners = self.slots.values().filter(|it| it.objects.is_owner);
         let is_owned = address.ip.is_ipv4()
-            && owners.flat_map(|it| &it.holding.addresses).any(|it| it.ip() == address.ip);
+            && owners.flat_map(|it| &it.objects.addresses).any(|it| it.ip() == address.ip);
         let is_other = |it: &&netlink::Address| {
             it.ip != address.ip
                 && can_replace(it, address)
                 && (!is_owned || Network::new(it.ip, it.prefix_len).contains(&address.ip))
         };
         let is_permanent = |it: &netlink::Address| {
-            let form = Form::Address(it.clone());
+            let object = Object::Address(it.clone());
             !self.is_virtual(it.ip)
-                && !self.is_ours(&form)
-                && !self.removals.values().any(|removal| removal.form.same(&form))
+                && !self.is_ours(&object)
+                && !self.removals.values().any(|removal| removal.object.same(&object))
         };
         (address.ip.is_ipv6() || self.is_first(address))
             && !self.addresses.of(address.ifindex).filter(is_other).any(is_permanent)
@@ -117,7 +121,7 @@ impl KernelState {
     }
 
     /// Whether a new address arrives where the machine has had nothing but a virtual address so far.
-    pub(super) fn relieves_virtual(&self, new: &netlink::Address) -> bool {
+    pub(super) fn replaces_virtual(&self, new: &netlink::Address) -> bool {
         let first = || self.addresses.of(new.ifindex).find(|it| can_replace(new, it));
         !self.virtuals.is_empty()
             && !self.is_virtual(new.ip)
@@ -133,23 +137,23 @@ impl KernelState {
                 idle.push(owner);
                 continue;
             }
-            for (index, piece) in
-                slot.pieces.iter().enumerate().filter(|(_, it)| it.set && !it.ours)
+            for (index, entry) in
+                slot.entries.iter().enumerate().filter(|(_, it)| it.set && !it.ours)
             {
-                if matches!(&piece.form, Some(form @ Form::Address(_)) if self.must_go(form, &slot.holding))
+                if matches!(&entry.object, Some(object @ Object::Address(_)) if self.must_remove(object, &slot.objects))
                 {
                     held.push((owner, index));
                 }
             }
         }
         for owner in idle {
-            self.sweep_where(owner, |form| matches!(form, Form::Address(_)));
+            self.sweep_where(owner, |object| matches!(object, Object::Address(_)));
         }
         for (owner, index) in held {
-            if let Some(piece) = self.piece_mut(owner, index) {
-                (piece.set, piece.stood_before) = (false, false);
+            if let Some(entry) = self.entry_mut(owner, index) {
+                (entry.set, entry.preexisting) = (false, false);
             }
-            self.ask(owner, index);
+            self.queue_add(owner, index);
         }
     }
 
@@ -161,17 +165,18 @@ impl KernelState {
             return Vec::new();
         }
         let slot = self.slots.get(&owner).filter(|it| !it.held);
-        let Some(holding) = slot.map(|slot| &slot.holding) else { return Vec::new() };
-        let is_stray = |there: &netlink::Address| {
-            !there.is_ours()
-                && !self.held.contains_key(&Key::of_address(there))
-                && !self.stays(there, holding)
+        let Some(objects) = slot.map(|slot| &slot.objects) else { return Vec::new() };
+        let is_stray = |existing: &netlink::Address| {
+            !existing.is_ours()
+                && !self.held.contains_key(&Key::of_address(existing))
+                && !self.belongs_to_host(existing, objects)
         };
-        let answers = |link: &&Link| !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
+        let has_neighbours =
+            |link: &&Link| !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
         let mut found = Vec::new();
-        for address in holding.addresses.iter().filter(|it| self.addresses.has(it.ip())) {
+        for address in objects.addresses.iter().filter(|it| self.addresses.has(it.ip())) {
             let Some(device) = address.device().and_then(|name| self.link(name)) else { continue };
-            for link in speakers(device, self).filter(answers) {
+            for link in arp_links(device, self).filter(has_neighbours) {
                 if self.addresses.with_any_prefix(link.index, address.ip()).any(is_stray) {
                     found.push((address.ip(), link.name.as_str()));
                 }
@@ -187,18 +192,18 @@ impl KernelState {
 
     /// Whether a virtual address is the machine's own, and may be the source of adverts: the first IPv4 address of an
     /// interface, if we have not added it and it is the only or a static one.
-    pub(crate) fn is_the_machines(&self, address: &netlink::Address) -> bool {
+    pub(crate) fn is_host_address(&self, address: &netlink::Address) -> bool {
         self.is_first(address)
-            && !self.is_ours(&Form::Address(address.clone()))
+            && !self.is_ours(&Object::Address(address.clone()))
             && (self.is_listed(address) || self.is_only(address))
     }
 
     /// Whether an address existed before an owner held it, or is static. It may be missing at the moment.
     pub(crate) fn counts_as_own(&self, ip: IpAddr) -> bool {
         self.slots.iter().any(|(owner, slot)| {
-            slot.pieces.iter().any(|piece| {
-                (piece.stood_before || *owner == Owner::Static)
-                    && matches!(&piece.form, Some(Form::Address(it)) if it.ip == ip)
+            slot.entries.iter().any(|entry| {
+                (entry.preexisting || *owner == Owner::Static)
+                    && matches!(&entry.object, Some(Object::Address(it)) if it.ip == ip)
             })
         })
     }
@@ -207,15 +212,15 @@ impl KernelState {
     pub(crate) fn is_our_change(&self, address: &netlink::Address) -> bool {
         address.is_ours()
             || self.own_removals.contains_key(&Key::of_address(address))
-            || self.is_ours(&Form::Address(address.clone()))
+            || self.is_ours(&Object::Address(address.clone()))
     }
 
     /// An object of ours was removed.
-    pub(super) fn disown(&mut self, form: &Form) {
+    pub(super) fn disown(&mut self, object: &Object) {
         if let Some(inherited) = self.inherited.as_mut().filter(|it| !it.is_empty()) {
-            self.unmarked_changed |= inherited.remove(&form.name());
+            self.unmarked_changed |= inherited.remove(&object.name());
         }
-        self.unmarked_changed |= !self.tells_itself(form);
+        self.unmarked_changed |= !self.is_marked(object);
     }
 
     /// An address was added or changed by any program.
@@ -224,15 +229,15 @@ impl KernelState {
             return;
         }
         for &(owner, index) in self.held.get(&Key::of_address(address)).into_iter().flatten() {
-            let stays = self.slots.get(&owner).is_some_and(|Slot { holding, .. }| {
-                holding.may_be_the_machines() && self.stays(address, holding)
+            let belongs_to_host = self.slots.get(&owner).is_some_and(|Slot { objects, .. }| {
+                objects.may_belong_to_host() && self.belongs_to_host(address, objects)
             });
-            let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
-            let Some(piece) = piece.filter(|piece| piece.ours) else { continue };
+            let entry = self.slots.get_mut(&owner).and_then(|slot| slot.entries.get_mut(index));
+            let Some(entry) = entry.filter(|entry| entry.ours) else { continue };
             // The machine's network configuration has taken over its own address. A virtual address stays ours even if
             // another program changes it.
-            piece.stood_before = self.marks && stays;
-            piece.ours = !piece.stood_before;
+            entry.preexisting = self.marks && belongs_to_host;
+            entry.ours = !entry.preexisting;
             self.unmarked_changed = true;
         }
     }
@@ -250,19 +255,19 @@ fn can_replace(other: &netlink::Address, address: &netlink::Address) -> bool {
 
 /// Whether it is a route or rule with a number that network managers and routing daemons (Babel, FRR) do not use. One with
 /// `static` or `boot` may be the machine's.
-fn has_private_protocol(form: &Form) -> bool {
-    let protocol = match form {
-        Form::Address(_) => return false,
-        Form::Route(route) => route.protocol,
-        Form::Rule(rule) => rule.protocol,
+fn has_private_protocol(object: &Object) -> bool {
+    let protocol = match object {
+        Object::Address(_) => return false,
+        Object::Route(route) => route.protocol,
+        Object::Rule(rule) => rule.protocol,
     };
     !matches!(protocol, 0..=18 | 42 | 186..=198)
 }
 
-pub(super) fn has_our_protocol(form: &Form) -> bool {
-    match form {
-        Form::Address(_) => false,
-        Form::Route(route) => route.protocol == ROUTE_PROTO,
-        Form::Rule(rule) => rule.protocol == ROUTE_PROTO,
+pub(super) fn has_our_protocol(object: &Object) -> bool {
+    match object {
+        Object::Address(_) => false,
+        Object::Route(route) => route.protocol == ROUTE_PROTO,
+        Object::Rule(rule) => rule.protocol == ROUTE_PROTO,
     }
 }

@@ -9,31 +9,31 @@ use netlink::{Network, NextHop};
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Form, Key, is_that_route, is_that_rule, same_route};
+use super::form::{Key, Object, is_exact_route, is_exact_rule, same_route};
 use super::goals::Goal;
 use super::hops::is_link_local;
 use super::ownership::has_our_protocol;
 use super::{KernelNotice, KernelState, Owner};
 
 /// Maximum burst of repairs per object.
-const AT_ONCE: u32 = 10;
+const BURST: u32 = 10;
 /// Time after which one more repair is allowed.
 const REFILL: Duration = Duration::from_secs(10);
 /// Delay of a repair when the burst is used up, so that a conflict with another program does not
 /// cause high load.
-const PAUSE: Duration = Duration::from_secs(1);
+const REPAIR_DELAY: Duration = Duration::from_secs(1);
 /// `ip address flush` loops until no address is left. A second removal by the same program within this time is a flush.
 const FLUSH_ROUND: Duration = Duration::from_millis(20);
 /// How long the repair is delayed after a flush.
-const FLUSH: Duration = Duration::from_millis(200);
+const FLUSH_DELAY: Duration = Duration::from_millis(200);
 /// Pause between two parts of slow work.
-const BREATH: Duration = Duration::from_millis(10);
+const SLICE_PAUSE: Duration = Duration::from_millis(10);
 /// Of the delayed repairs, one in this many is logged.
-const TELL_EVERY: u32 = 60;
+const LOG_EVERY: u32 = 60;
 /// How long the notification of our own removal may take.
 const NOTIFICATION_DELAY: Duration = Duration::from_secs(5);
 
-/// The interface that the kernel has chosen for each hop, by the [name](Form::name) of the route.
+/// The interface that the kernel has chosen for each hop, by the [name](Object::name) of the route.
 pub(crate) type HopInterfaces = BTreeMap<String, Vec<Option<u32>>>;
 
 /// Token bucket for repairs.
@@ -51,7 +51,7 @@ pub(super) enum Disrupted {
     /// An interface without a subnet was down, such as a container's. Routes whose gateway is in another interface's
     /// subnet are not affected and are not requested again: the kernel handles no request while it removes interfaces,
     /// and no advert would be sent meanwhile.
-    Bare(u32),
+    Unaddressed(u32),
     /// An IPv6 address was added or removed. Routes stay on their interfaces, even if their gateways have moved.
     Subnets,
     /// The last copy of this address was removed.
@@ -64,7 +64,7 @@ impl Disrupted {
     /// An interface has changed its state, or is gone.
     pub(super) fn link(index: u32, addresses: &Addresses) -> Self {
         match addresses.of(index).all(|address| is_link_local(&address.ip)) {
-            true => Self::Bare(index),
+            true => Self::Unaddressed(index),
             false => Self::Interface(index),
         }
     }
@@ -72,7 +72,7 @@ impl Disrupted {
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { left: AT_ONCE, filled: Time::ZERO }
+        Self { left: BURST, filled: Time::ZERO }
     }
 }
 
@@ -81,8 +81,8 @@ impl Budget {
     pub(crate) fn take(&mut self, now: Time) -> bool {
         let fills = now.since(self.filled).as_secs() / REFILL.as_secs();
         if fills > 0 {
-            self.left = u32::try_from(fills).unwrap_or(AT_ONCE).saturating_add(self.left);
-            self.left = self.left.min(AT_ONCE);
+            self.left = u32::try_from(fills).unwrap_or(BURST).saturating_add(self.left);
+            self.left = self.left.min(BURST);
             self.filled = now;
         }
         self.left.checked_sub(1).map(|left| self.left = left).is_some()
@@ -100,31 +100,31 @@ impl KernelState {
         // If it was added again since, this event is outdated.
         let key = Key::of_address(address);
         if !self.was_expected(key, now) {
-            self.note_static_first(address);
+            self.note_static_primary(address);
             self.note_left_to_vmacs(address);
             self.address_left(address.ifindex, address.ip, address.prefix_len);
             self.removed(key, by, now, |_| true);
         }
         if address.ip.is_ipv6() {
-            self.take_the_place_of(address, now);
+            self.restore_shadowed(address, now);
         }
     }
 
     /// An interface has an IPv6 address only once, whatever its prefix. So a removed one may have shadowed one of ours
     /// with another prefix, which the kernel refused as existing.
-    fn take_the_place_of(&mut self, gone: &netlink::Address, now: Time) {
+    fn restore_shadowed(&mut self, gone: &netlink::Address, now: Time) {
         let lengths = (0..=128_u8).filter(|length| *length != gone.prefix_len);
         let keys = lengths.map(|length| Key::Address(gone.ifindex, gone.ip, length));
-        let mut places: Vec<(Owner, usize)> =
+        let mut positions: Vec<(Owner, usize)> =
             keys.filter_map(|key| self.held.get(&key)).flatten().copied().collect();
-        places.retain(|&(owner, index)| {
-            self.piece_mut(owner, index).is_some_and(|it| it.set && it.tracked && !it.ours)
+        positions.retain(|&(owner, index)| {
+            self.entry_mut(owner, index).is_some_and(|it| it.set && it.tracked && !it.ours)
         });
-        for (owner, index) in places {
+        for (owner, index) in positions {
             self.lost.push((owner, gone.ip));
-            if let Some(piece) = self.piece_mut(owner, index).filter(|it| it.stood_before) {
-                (piece.set, piece.left_to_ifup) = (false, Some(false));
-                self.goals.put_off(Goal::Present(owner, index), now, PAUSE);
+            if let Some(entry) = self.entry_mut(owner, index).filter(|it| it.preexisting) {
+                (entry.set, entry.ifup_wait) = (false, Some(false));
+                self.goals.postpone(Goal::Present(owner, index), now, REPAIR_DELAY);
             } else {
                 self.request_again(vec![(owner, index)], now);
             }
@@ -133,15 +133,15 @@ impl KernelState {
 
     /// Whether the machine gets more time to add its own IPv6 address again: until the link is up at two checks in a
     /// row. Ours would block that, and lacks the subnet's route.
-    fn gives_ifup_time(&mut self, owner: Owner, index: usize) -> bool {
-        let form = self.piece_mut(owner, index).and_then(|it| it.form.clone());
-        let works = form.is_some_and(|form| self.works(&form));
-        let last = self.piece_mut(owner, index).and_then(|it| it.left_to_ifup.as_mut());
+    fn extends_ifup_wait(&mut self, owner: Owner, index: usize) -> bool {
+        let object = self.entry_mut(owner, index).and_then(|it| it.object.clone());
+        let works = object.is_some_and(|object| self.is_link_up(&object));
+        let last = self.entry_mut(owner, index).and_then(|it| it.ifup_wait.as_mut());
         last.is_some_and(|last| !(std::mem::replace(last, works) && works))
     }
 
     /// The held addresses that other programs removed, or that a reload added again, since the last call.
-    pub(crate) fn lost_addresses(&mut self) -> Vec<(Owner, IpAddr)> {
+    pub(crate) fn take_lost_addresses(&mut self) -> Vec<(Owner, IpAddr)> {
         std::mem::take(&mut self.lost)
     }
 
@@ -155,7 +155,7 @@ impl KernelState {
                 key,
                 by,
                 now,
-                |form| matches!(form, Form::Route(ours) if is_that_route(ours, route)),
+                |object| matches!(object, Object::Route(ours) if is_exact_route(ours, route)),
             );
             // The kernel reports no removal when a route is replaced: the removed route may have
             // replaced ours.
@@ -171,7 +171,7 @@ impl KernelState {
                 key,
                 by,
                 now,
-                |form| matches!(form, Form::Rule(ours) if is_that_rule(ours, rule)),
+                |object| matches!(object, Object::Rule(ours) if is_exact_rule(ours, rule)),
             );
             // Another program's removal may have been mistaken for our own.
             self.request_others_again(key, now);
@@ -201,65 +201,67 @@ impl KernelState {
     }
 
     /// Restores a removed object.
-    fn removed(&mut self, key: Key, by: Option<u32>, now: Time, matches: impl Fn(&Form) -> bool) {
-        let places = self.held.get(&key).cloned().unwrap_or_default();
-        for (owner, index) in places {
-            let Some(piece) = self.piece_mut(owner, index).filter(|piece| piece.set) else {
+    fn removed(&mut self, key: Key, by: Option<u32>, now: Time, matches: impl Fn(&Object) -> bool) {
+        let positions = self.held.get(&key).cloned().unwrap_or_default();
+        for (owner, index) in positions {
+            let Some(entry) = self.entry_mut(owner, index).filter(|entry| entry.set) else {
                 continue;
             };
-            let Some(form) = piece.form.clone().filter(|form| matches(form)) else { continue };
-            piece.set = false;
+            let Some(object) = entry.object.clone().filter(|object| matches(object)) else {
+                continue;
+            };
+            entry.set = false;
             // We may have added it again since. A removal with our protocol number cannot affect other programs'
             // objects.
-            piece.ours &= has_our_protocol(&form);
-            if !piece.tracked {
-                piece.given_up = true;
+            entry.ours &= has_our_protocol(&object);
+            if !entry.tracked {
+                entry.abandoned = true;
                 continue;
             }
-            if let Form::Address(address) = &form {
+            if let Object::Address(address) = &object {
                 self.lost.push((owner, address.ip));
             }
             // Missing or inactive interfaces are reported elsewhere.
-            if !self.works(&form) {
+            if !self.is_link_up(&object) {
                 self.goals.refused(Goal::Present(owner, index), now);
                 continue;
             }
-            let Some(piece) = self.piece_mut(owner, index) else { continue };
-            piece.repaired += 1;
-            let slowed = !piece.budget.take(now);
-            let may_be_ifdown = piece.hinders_ifup();
+            let Some(entry) = self.entry_mut(owner, index) else { continue };
+            entry.repaired += 1;
+            let slowed = !entry.budget.take(now);
+            let may_be_ifdown = entry.blocks_ifup();
             // The kernel never reports who removed an IPv6 address, so only the time decides.
-            let is_ipv6 = matches!(&form, Form::Address(address) if address.ip.is_ipv6());
+            let is_ipv6 = matches!(&object, Object::Address(address) if address.ip.is_ipv6());
             let removal = (by.is_some() || is_ipv6).then_some((by, now));
-            let before = std::mem::replace(&mut piece.removed, removal);
-            let is_flushed = matches!(form, Form::Address(_))
+            let before = std::mem::replace(&mut entry.removed, removal);
+            let is_flushed = matches!(object, Object::Address(_))
                 && before.is_some_and(|(port, at)| port == by && now.since(at) < FLUSH_ROUND);
-            if !slowed || piece.repaired % TELL_EVERY == 0 || piece.repaired == AT_ONCE + 1 {
-                let (text, times) = (piece.text.clone(), piece.repaired);
-                self.told.push(KernelNotice::Removed { owner, text, times, slowed, by });
+            if !slowed || entry.repaired % LOG_EVERY == 0 || entry.repaired == BURST + 1 {
+                let (text, times) = (entry.text.clone(), entry.repaired);
+                self.notices.push(KernelNotice::Removed { owner, text, times, slowed, by });
             }
             if slowed || may_be_ifdown {
-                self.goals.put_off(Goal::Present(owner, index), now, PAUSE);
+                self.goals.postpone(Goal::Present(owner, index), now, REPAIR_DELAY);
             } else if is_flushed {
-                self.goals.put_off(Goal::Present(owner, index), now, FLUSH);
+                self.goals.postpone(Goal::Present(owner, index), now, FLUSH_DELAY);
             } else {
-                self.ask(owner, index);
+                self.queue_add(owner, index);
             }
         }
     }
 
     /// Whether the object's interface exists and is up.
-    pub(super) fn works(&self, form: &Form) -> bool {
-        form.interface().is_none_or(|index| {
+    pub(super) fn is_link_up(&self, object: &Object) -> bool {
+        object.interface().is_none_or(|index| {
             self.links.get(&index).is_some_and(|l| l.flags.contains(netlink::LinkFlags::UP))
         })
     }
 
     /// Whether it is the machine's own IPv4 address, and its link is off.
     fn waits_for_ifup(&self, owner: Owner, index: usize) -> bool {
-        let piece = self.slots.get(&owner).and_then(|slot| slot.pieces.get(index));
-        let form = piece.filter(|it| it.hinders_ifup()).and_then(|it| it.form.as_ref());
-        form.is_some_and(|form| !self.works(form))
+        let entry = self.slots.get(&owner).and_then(|slot| slot.entries.get(index));
+        let object = entry.filter(|it| it.blocks_ifup()).and_then(|it| it.object.as_ref());
+        object.is_some_and(|object| !self.is_link_up(object))
     }
 
     // ---- routes that the kernel removes silently --------------------------------------------
@@ -281,101 +283,102 @@ impl KernelState {
 
     /// Records the interfaces that the kernel chose for one of our routes. Later requests name them, because the kernel
     /// may prefer others by then (a VMAC that got an address), and would add a second route before the first.
-    pub(super) fn note_interfaces(&mut self, told: &netlink::Route) {
-        let is_it = |ours: &netlink::Route| {
+    pub(super) fn note_interfaces(&mut self, reported: &netlink::Route) {
+        let is_match = |ours: &netlink::Route| {
             ours.hops.iter().any(|hop| hop.ifindex.is_none())
-                && (ours.protocol, ours.hops.len()) == (told.protocol, told.hops.len())
-                && same_route(ours, told)
+                && (ours.protocol, ours.hops.len()) == (reported.protocol, reported.hops.len())
+                && same_route(ours, reported)
         };
-        for (owner, index) in self.held.get(&Key::of_route(told)).cloned().unwrap_or_default() {
-            if let Some(piece) = self.piece_mut(owner, index)
-                && matches!(&piece.form, Some(Form::Route(ours)) if is_it(ours))
+        for (owner, index) in self.held.get(&Key::of_route(reported)).cloned().unwrap_or_default() {
+            if let Some(entry) = self.entry_mut(owner, index)
+                && matches!(&entry.object, Some(Object::Route(ours)) if is_match(ours))
             {
-                piece.chosen = told.hops.iter().map(|hop| hop.ifindex).collect();
-                self.ways_changed = true;
+                entry.chosen = reported.hops.iter().map(|hop| hop.ifindex).collect();
+                self.chosen_changed = true;
             }
         }
     }
 
     /// Restores the interfaces that an earlier process recorded, for the routes that are held from the start.
-    pub(crate) fn inherit_ways(&mut self, ways: HopInterfaces) {
-        self.ways_changed = !ways.is_empty();
-        self.inherited_ways = ways;
+    pub(crate) fn inherit_hop_interfaces(&mut self, interfaces: HopInterfaces) {
+        self.chosen_changed = !interfaces.is_empty();
+        self.inherited_hops = interfaces;
     }
 
     /// The results of [`Self::note_interfaces`] for the state store, if they have changed since the last call.
-    pub(crate) fn ways(&mut self) -> Option<HopInterfaces> {
-        if !std::mem::take(&mut self.ways_changed) {
+    pub(crate) fn take_hop_interfaces(&mut self) -> Option<HopInterfaces> {
+        if !std::mem::take(&mut self.chosen_changed) {
             return None;
         }
-        self.inherited_ways.clear();
-        let pieces = self.slots.values().flat_map(|slot| &slot.pieces);
-        let noted = pieces.filter(|piece| !piece.chosen.is_empty());
-        Some(noted.filter_map(|it| Some((it.form.as_ref()?.name(), it.chosen.clone()))).collect())
+        self.inherited_hops.clear();
+        let entries = self.slots.values().flat_map(|slot| &slot.entries);
+        let noted = entries.filter(|entry| !entry.chosen.is_empty());
+        Some(noted.filter_map(|it| Some((it.object.as_ref()?.name(), it.chosen.clone()))).collect())
     }
 
     /// Requests the routes again that the kernel may have removed.
     fn restore_dropped_routes(&mut self, now: Time) {
         let disrupted = std::mem::take(&mut self.disrupted);
         let has_addressed = disrupted.iter().any(|it| matches!(it, Disrupted::Interface(_)));
-        let has_bare = disrupted.iter().any(|it| matches!(it, Disrupted::Bare(_)));
-        let subnets: Vec<Network> = (self.addresses.all().take_while(|_| has_bare))
+        let has_unaddressed = disrupted.iter().any(|it| matches!(it, Disrupted::Unaddressed(_)));
+        let subnets: Vec<Network> = (self.addresses.all().take_while(|_| has_unaddressed))
             .filter(|it| !is_link_local(&it.ip))
             .map(|it| Network::new(it.peer.unwrap_or(it.ip), it.prefix_len))
             .collect();
         let is_near = |gateway: IpAddr| subnets.iter().any(|subnet| subnet.contains(&gateway));
-        let lost_way = |hop: &NextHop| match hop.ifindex {
+        let lost_interface = |hop: &NextHop| match hop.ifindex {
             Some(index) => {
                 disrupted.contains(&Disrupted::Interface(index))
-                    || disrupted.contains(&Disrupted::Bare(index))
+                    || disrupted.contains(&Disrupted::Unaddressed(index))
             }
             // The kernel has chosen the interface.
-            None => has_addressed || has_bare && !hop.gateway.is_some_and(is_near),
+            None => has_addressed || has_unaddressed && !hop.gateway.is_some_and(is_near),
         };
         let everything = disrupted.contains(&Disrupted::Everything);
         let lost_source = |route: &netlink::Route| {
             route.prefsrc.filter(|ip| disrupted.contains(&Disrupted::Source(*ip)))
         };
-        let may_be_gone = |form: &Form| match form {
-            Form::Address(_) => false,
-            Form::Rule(_) => everything,
-            Form::Route(route) => {
-                everything || route.hops.iter().any(lost_way) || lost_source(route).is_some()
+        let may_be_gone = |object: &Object| match object {
+            Object::Address(_) => false,
+            Object::Rule(_) => everything,
+            Object::Route(route) => {
+                everything || route.hops.iter().any(lost_interface) || lost_source(route).is_some()
             }
         };
         let lost_ipv6 = disrupted.iter().any(|it| matches!(it, Disrupted::Source(IpAddr::V6(_))));
-        let (mut doubtful, mut moves) = (Vec::new(), HashMap::new());
+        let (mut uncertain, mut moves) = (Vec::new(), HashMap::new());
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
-            let addresses = slot.holding.addresses.len();
-            for (index, piece) in slot.pieces.iter_mut().enumerate().skip(addresses) {
-                if let Some(Form::Route(route)) = &piece.form {
-                    piece.lost_source |= lost_source(route).is_some_and(|ip| ip.is_ipv6());
+            let addresses = slot.objects.addresses.len();
+            for (index, entry) in slot.entries.iter_mut().enumerate().skip(addresses) {
+                if let Some(Object::Route(route)) = &entry.object {
+                    entry.lost_source |= lost_source(route).is_some_and(|ip| ip.is_ipv6());
                 }
-                let may_be_stranded = lost_ipv6 && piece.may_stay_on_vmac(&self.links)
+                let may_be_stranded = lost_ipv6 && entry.may_stay_on_vmac(&self.links)
                     || disrupted.contains(&Disrupted::Subnets)
-                        && piece.follow_subnet(
+                        && entry.follow_subnet(
                             &mut *self.kernel,
                             &self.links,
                             &self.addresses,
                             &mut moves,
                         );
-                if piece.set && (may_be_stranded || piece.form.as_ref().is_some_and(may_be_gone)) {
-                    doubtful.push((owner, index));
+                if entry.set && (may_be_stranded || entry.object.as_ref().is_some_and(may_be_gone))
+                {
+                    uncertain.push((owner, index));
                 }
             }
         }
-        self.request_again(doubtful, now);
+        self.request_again(uncertain, now);
     }
 
     /// Call this before adding addresses again. The kernel removes the routes that use them as the source, and may
     /// report that. Routes with `no_track` must not be abandoned for this reason.
     pub(super) fn keep_untracked_routes(&mut self, is_leaving: impl Fn(IpAddr) -> bool, now: Time) {
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
-            for (index, piece) in slot.pieces.iter_mut().enumerate() {
-                let Some(Form::Route(route)) = &piece.form else { continue };
-                if piece.set && !piece.tracked && route.prefsrc.is_some_and(&is_leaving) {
-                    piece.set = false;
-                    self.goals.put_off(Goal::Present(owner, index), now, BREATH);
+            for (index, entry) in slot.entries.iter_mut().enumerate() {
+                let Some(Object::Route(route)) = &entry.object else { continue };
+                if entry.set && !entry.tracked && route.prefsrc.is_some_and(&is_leaving) {
+                    entry.set = false;
+                    self.goals.postpone(Goal::Present(owner, index), now, SLICE_PAUSE);
                 }
             }
         }
@@ -385,8 +388,9 @@ impl KernelState {
     pub(crate) fn restore_untracked_routes(&mut self, now: Time) {
         let mut removed = Vec::new();
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
-            for (index, piece) in slot.pieces.iter_mut().enumerate() {
-                if matches!(piece.form, Some(Form::Route(_))) && std::mem::take(&mut piece.given_up)
+            for (index, entry) in slot.entries.iter_mut().enumerate() {
+                if matches!(entry.object, Some(Object::Route(_)))
+                    && std::mem::take(&mut entry.abandoned)
                 {
                     removed.push((owner, index));
                 }
@@ -399,8 +403,8 @@ impl KernelState {
     pub(crate) fn restore_untracked(&mut self, owner: Owner, now: Time) {
         let Some(slot) = self.slots.get_mut(&owner).filter(|slot| slot.held) else { return };
         let mut removed = Vec::new();
-        for (index, piece) in slot.pieces.iter_mut().enumerate() {
-            if std::mem::take(&mut piece.given_up) {
+        for (index, entry) in slot.entries.iter_mut().enumerate() {
+            if std::mem::take(&mut entry.abandoned) {
                 removed.push((owner, index));
             }
         }
@@ -409,20 +413,20 @@ impl KernelState {
 
     /// Requests the objects again that have this key and are believed to exist.
     pub(super) fn request_others_again(&mut self, key: Key, now: Time) {
-        let mut places = self.held.get(&key).cloned().unwrap_or_default();
-        places.retain(|&(owner, index)| self.piece_mut(owner, index).is_some_and(|it| it.set));
-        self.request_again(places, now);
+        let mut positions = self.held.get(&key).cloned().unwrap_or_default();
+        positions.retain(|&(owner, index)| self.entry_mut(owner, index).is_some_and(|it| it.set));
+        self.request_again(positions, now);
     }
 
     /// Requests objects again that may be missing. If they exist, the kernel refuses this without
     /// harm.
-    fn request_again(&mut self, doubtful: Vec<(Owner, usize)>, now: Time) {
-        for (owner, index) in doubtful {
-            let Some(piece) = self.piece_mut(owner, index) else { continue };
-            piece.set = false;
-            let form = piece.form.clone();
-            if form.is_some_and(|form| self.works(&form)) {
-                self.ask(owner, index);
+    fn request_again(&mut self, uncertain: Vec<(Owner, usize)>, now: Time) {
+        for (owner, index) in uncertain {
+            let Some(entry) = self.entry_mut(owner, index) else { continue };
+            entry.set = false;
+            let object = entry.object.clone();
+            if object.is_some_and(|object| self.is_link_up(&object)) {
+                self.queue_add(owner, index);
             } else {
                 self.goals.refused(Goal::Present(owner, index), now);
             }
@@ -455,7 +459,7 @@ impl KernelState {
         self.goals.poll_timeout()
     }
 
-    /// Performs due retries. Returns those that the role must do itself, and report with [`Self::was_done`].
+    /// Performs due retries. Returns those that the role must do itself, and report with [`Self::record_attempt`].
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Vec<Goal> {
         let mut others = Vec::new();
         for goal in self.goals.due(now) {
@@ -463,33 +467,33 @@ impl KernelState {
                 Goal::Present(owner, index) => {
                     if self.waits_for_ifup(owner, index) {
                         self.goals.refused(goal, now);
-                    } else if self.gives_ifup_time(owner, index) {
-                        self.goals.put_off(goal, now, PAUSE);
-                    } else if !self.ask(owner, index) {
+                    } else if self.extends_ifup_wait(owner, index) {
+                        self.goals.postpone(goal, now, REPAIR_DELAY);
+                    } else if !self.queue_add(owner, index) {
                         self.goals.met(goal);
                     }
                 }
                 Goal::Absent(id) => self.remove_again(id),
-                Goal::Known | Goal::Devices | Goal::Firewall | Goal::Sockets => others.push(goal),
+                Goal::Resync | Goal::Devices | Goal::Firewall | Goal::Sockets => others.push(goal),
             }
         }
         others
     }
 
     /// Schedules the next slice of slow work, after packets and timers have been handled.
-    pub(crate) fn go_on_with(&mut self, goal: Goal, now: Time) {
-        self.goals.put_off(goal, now, BREATH);
+    pub(crate) fn continue_later(&mut self, goal: Goal, now: Time) {
+        self.goals.postpone(goal, now, SLICE_PAUSE);
     }
 
     /// The role has used up its [`Budget`] for a repair, which is done after a pause.
     pub(crate) fn repair_later(&mut self, goal: Goal, now: Time) {
         if !self.goals.is_unmet(goal) {
-            self.goals.put_off(goal, now, PAUSE);
+            self.goals.postpone(goal, now, REPAIR_DELAY);
         }
     }
 
     /// Reports the result of a retry by the role; if it failed, it is repeated later.
-    pub(crate) fn was_done(&mut self, goal: Goal, done: bool, now: Time) {
+    pub(crate) fn record_attempt(&mut self, goal: Goal, done: bool, now: Time) {
         if done {
             self.goals.met(goal);
         } else {

@@ -6,7 +6,7 @@ use netlink::{KernelError, LinkFlags, NextHop, Request};
 use sorting::Arrange as _;
 use vrrp::Time;
 
-use super::form::{Form, Key};
+use super::form::{Key, Object};
 use super::goals::Goal;
 use super::hops::Hops;
 use super::ownership::has_our_protocol;
@@ -39,7 +39,7 @@ impl Job {
     }
 
     /// Whether it adds an object that cannot coexist with its older version. Only an IPv4 address can.
-    fn needs_room(&self) -> bool {
+    fn replaces_older(&self) -> bool {
         match &self.request {
             Request::AddAddress { address, .. } => address.ip.is_ipv6(),
             _ => matches!(self.goal, Goal::Present(..)),
@@ -52,68 +52,69 @@ impl Job {
 pub(super) struct Removal {
     pub(super) owner: Owner,
     text: String,
-    pub(super) form: Form,
+    pub(super) object: Object,
     /// Why the removal failed.
     refused: Option<String>,
 }
 
 impl KernelState {
     /// Queues the addition of a missing object; `false` if it is not missing.
-    pub(super) fn ask(&mut self, owner: Owner, index: usize) -> bool {
+    pub(super) fn queue_add(&mut self, owner: Owner, index: usize) -> bool {
         let Some(slot) = self.slots.get(&owner).filter(|slot| slot.held) else { return false };
-        let piece = slot.pieces.get(index).filter(|piece| piece.is_missing());
-        let Some((piece, form)) = piece.and_then(|piece| piece.form.as_ref().map(|f| (piece, f)))
+        let entry = slot.entries.get(index).filter(|entry| entry.is_missing());
+        let Some((entry, object)) =
+            entry.and_then(|entry| entry.object.as_ref().map(|f| (entry, f)))
         else {
             return false;
         };
-        if piece.asked {
+        if entry.is_queued {
             return true;
         }
-        let mut request = form.add(piece.ours || self.must_go(form, &slot.holding));
+        let mut request = object.add(entry.ours || self.must_remove(object, &slot.objects));
         match &mut request {
-            Request::AddAddress { address, .. } if piece.stood_before => address.proto = 0,
+            Request::AddAddress { address, .. } if entry.preexisting => address.proto = 0,
             Request::AddRoute(route) => {
-                for (hop, chosen) in route.hops.iter_mut().zip(&piece.chosen) {
+                for (hop, chosen) in route.hops.iter_mut().zip(&entry.chosen) {
                     hop.ifindex = hop.ifindex.or(*chosen);
                 }
             }
             _ => {}
         }
-        if let Some(piece) = self.piece_mut(owner, index) {
-            (piece.asked, piece.left_to_ifup) = (true, None);
+        if let Some(entry) = self.entry_mut(owner, index) {
+            (entry.is_queued, entry.ifup_wait) = (true, None);
         }
         self.queue.push_back(Job { request, goal: Goal::Present(owner, index) });
         true
     }
 
     /// Queues a removal.
-    pub(super) fn remove(&mut self, owner: Owner, text: String, form: Form) {
-        self.note_leaving(&form);
+    pub(super) fn remove(&mut self, owner: Owner, text: String, object: Object) {
+        self.note_leaving(&object);
         self.last_removal += 1;
         let goal = Goal::Absent(self.last_removal);
-        self.queue.push_back(Job { request: form.delete(), goal });
-        self.removals.insert(self.last_removal, Removal { owner, text, form, refused: None });
+        self.queue.push_back(Job { request: object.delete(), goal });
+        self.removals.insert(self.last_removal, Removal { owner, text, object, refused: None });
     }
 
     /// Retries a refused removal, unless an owner needs the object again.
     pub(super) fn remove_again(&mut self, id: u64) {
         let goal = Goal::Absent(id);
         let Some(removal) = self.removals.get(&id) else { return self.goals.met(goal) };
-        let form = removal.form.clone();
-        if self.transfer(&form) {
+        let object = removal.object.clone();
+        if self.transfer(&object) {
             self.removals.remove(&id);
             self.moved = true;
             return self.goals.met(goal);
         }
-        self.queue.push_back(Job { request: form.delete(), goal });
+        self.queue.push_back(Job { request: object.delete(), goal });
     }
 
     /// Cancels queued and refused additions.
-    pub(super) fn stop_asking(&mut self, owner: Owner) {
+    pub(super) fn cancel_additions(&mut self, owner: Owner) {
         self.queue.retain(|job| !matches!(job.goal, Goal::Present(of, _) if of == owner));
         self.goals.drop_owner(owner);
-        for piece in self.slots.get_mut(&owner).into_iter().flat_map(|slot| &mut slot.pieces) {
-            piece.asked = false;
+        for entry in self.slots.get_mut(&owner).into_iter().flat_map(|slot| &mut slot.entries) {
+            entry.is_queued = false;
         }
     }
 
@@ -151,7 +152,7 @@ impl KernelState {
         if std::mem::take(&mut self.redefined) {
             // An object may have gone to another owner in another form. The kernel would take the new form for
             // the old one, and remove it.
-            self.queue.make_contiguous().arrange_by_key(Job::needs_room);
+            self.queue.make_contiguous().arrange_by_key(Job::replaces_older);
         }
         let mut cost = 0;
         let fits = |job: &&Job| {
@@ -165,33 +166,35 @@ impl KernelState {
         let (requests, goals): (Vec<Request>, Vec<Goal>) =
             self.queue.drain(..count).map(|job| (job.request, job.goal)).unzip();
         // `overtaken` comes before the batch.
-        self.first_leaving.clear();
-        let answers = self.kernel.apply(&requests);
-        for ((answer, request), goal) in answers.into_iter().zip(&requests).zip(goals) {
+        self.leaving_primaries.clear();
+        let results = self.kernel.apply(&requests);
+        for ((result, request), goal) in results.into_iter().zip(&requests).zip(goals) {
             match goal {
-                Goal::Present(owner, index) => self.put((owner, index), request, answer, now),
-                Goal::Absent(id) => self.taken_away(id, answer, now),
-                Goal::Known | Goal::Devices | Goal::Firewall | Goal::Sockets => {}
+                Goal::Present(owner, index) => {
+                    self.handle_addition_result((owner, index), request, result, now)
+                }
+                Goal::Absent(id) => self.handle_removal_result(id, result, now),
+                Goal::Resync | Goal::Devices | Goal::Firewall | Goal::Sockets => {}
             }
         }
     }
 
-    fn put(
+    fn handle_addition_result(
         &mut self,
         (owner, index): (Owner, usize),
         request: &Request,
-        answer: Result<(), KernelError>,
+        result: Result<(), KernelError>,
         now: Time,
     ) {
         let goal = Goal::Present(owner, index);
-        let form = self.piece_mut(owner, index).and_then(|piece| piece.form.clone());
-        let Some(form) = form else { return self.goals.met(goal) };
-        let exists = matches!(&answer, Err(error) if error.already_exists());
-        let is_refused = matches!(&answer, Err(KernelError::Refused { .. }) if !exists);
-        if is_refused && self.choose_anew(owner, index, &form) {
+        let object = self.entry_mut(owner, index).and_then(|entry| entry.object.clone());
+        let Some(object) = object else { return self.goals.met(goal) };
+        let exists = matches!(&result, Err(error) if error.already_exists());
+        let is_refused = matches!(&result, Err(KernelError::Refused { .. }) if !exists);
+        if is_refused && self.retry_without_interfaces(owner, index, &object) {
             return;
         }
-        let is_multipath = matches!(&form, Form::Route(route) if route.hops.len() > 1);
+        let is_multipath = matches!(&object, Object::Route(route) if route.hops.len() > 1);
         // It may take the route with fewer hops.
         let narrows = is_multipath
             && is_refused
@@ -200,54 +203,54 @@ impl KernelState {
             });
         self.hops_changed |= narrows;
         let Some(slot) = self.slots.get(&owner) else { return };
-        let of_the_machine = slot.holding.may_be_the_machines();
-        let ours = match &answer {
+        let may_belong_to_host = slot.objects.may_belong_to_host();
+        let ours = match &result {
             Ok(()) => true,
-            Err(_) if exists => self.must_go(&form, &slot.holding),
+            Err(_) if exists => self.must_remove(&object, &slot.objects),
             // The request may have been executed nevertheless.
             Err(KernelError::Refused { .. } | KernelError::Unsupported(_)) => false,
-            Err(_) => !matches!(&form, Form::Address(a) if self.addresses.get(a).is_some()),
+            Err(_) => !matches!(&object, Object::Address(a) if self.addresses.get(a).is_some()),
         };
-        let works = self.works(&form);
-        self.unmarked_changed |= ours && !self.tells_itself(&form);
-        let Some(piece) = self.piece_mut(owner, index) else { return };
-        piece.asked = false;
-        piece.stood_before |= exists && !ours && of_the_machine;
-        piece.ours |= ours && !piece.stood_before;
-        let text = &piece.text;
-        match answer {
+        let works = self.is_link_up(&object);
+        self.unmarked_changed |= ours && !self.is_marked(&object);
+        let Some(entry) = self.entry_mut(owner, index) else { return };
+        entry.is_queued = false;
+        entry.preexisting |= exists && !ours && may_belong_to_host;
+        entry.ours |= ours && !entry.preexisting;
+        let text = &entry.text;
+        match result {
             Err(error) if !exists => {
-                piece.set = false;
+                entry.set = false;
                 let error = error.to_string();
                 // Missing or inactive interfaces are reported elsewhere.
-                if works && !narrows && piece.complaint.as_ref() != Some(&error) {
-                    let told =
+                if works && !narrows && entry.last_error.as_ref() != Some(&error) {
+                    let notice =
                         KernelNotice::Refused { owner, text: text.clone(), error: error.clone() };
-                    piece.complaint = Some(error);
-                    self.told.push(told);
+                    entry.last_error = Some(error);
+                    self.notices.push(notice);
                 }
                 self.goals.refused(goal, now);
             }
             _ => {
-                piece.set = true;
+                entry.set = true;
                 let text = text.clone();
                 // The kernel checks the source before it finds the route: the address is back.
-                let is_stale = std::mem::take(&mut piece.lost_source) && exists && piece.ours;
-                let former_way = piece.former_way.take();
-                if exists && former_way.is_some() {
-                    piece.chosen = vec![former_way];
+                let is_stale = std::mem::take(&mut entry.lost_source) && exists && entry.ours;
+                let former_interface = entry.former_interface.take();
+                if exists && former_interface.is_some() {
+                    entry.chosen = vec![former_interface];
                 }
                 // The kernel has joined the new way to the former one, which would get half of the traffic.
-                let is_double = former_way.is_some() && !exists;
-                if piece.complaint.take().is_some() {
-                    self.told.push(KernelNotice::Set { owner, text: text.clone() });
+                let is_double = former_interface.is_some() && !exists;
+                if entry.last_error.take().is_some() {
+                    self.notices.push(KernelNotice::Added { owner, text: text.clone() });
                 }
                 if is_double {
-                    self.remove(owner, text.clone(), form.clone());
+                    self.remove(owner, text.clone(), object.clone());
                 }
                 if is_stale || is_double {
                     // It is added again when it is gone.
-                    self.remove(owner, text, form);
+                    self.remove(owner, text, object);
                 }
                 self.goals.met(goal);
                 // Do not wait for the monitor: the next request may depend on this. (For IPv6 the
@@ -264,52 +267,53 @@ impl KernelState {
 
     /// The kernel refuses a route with the interfaces that it had chosen: it is to choose again. `false` if the request
     /// named no such interfaces.
-    fn choose_anew(&mut self, owner: Owner, index: usize, form: &Form) -> bool {
-        let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
-        let Some(piece) = piece.filter(|piece| !piece.chosen.is_empty()) else { return false };
-        let stranded = piece.may_stay_on_vmac(&self.links).then(|| piece.text.clone());
+    fn retry_without_interfaces(&mut self, owner: Owner, index: usize, object: &Object) -> bool {
+        let entry = self.slots.get_mut(&owner).and_then(|slot| slot.entries.get_mut(index));
+        let Some(entry) = entry.filter(|entry| !entry.chosen.is_empty()) else { return false };
+        let stranded = entry.may_stay_on_vmac(&self.links).then(|| entry.text.clone());
         let links = &self.links;
-        let is_up = |way: &u32| links.get(way).is_some_and(|it| it.flags.contains(LinkFlags::UP));
-        piece.former_way = piece.ipv6_way().filter(|way| stranded.is_none() && is_up(way));
-        piece.chosen.clear();
-        piece.asked = false;
+        let is_up = |via: &u32| links.get(via).is_some_and(|it| it.flags.contains(LinkFlags::UP));
+        entry.former_interface =
+            entry.ipv6_interface().filter(|via| stranded.is_none() && is_up(via));
+        entry.chosen.clear();
+        entry.is_queued = false;
         if let Some(text) = stranded {
-            self.remove(owner, text, form.clone());
+            self.remove(owner, text, object.clone());
         }
-        self.ask(owner, index)
+        self.queue_add(owner, index)
     }
 
-    fn taken_away(&mut self, id: u64, answer: Result<(), KernelError>, now: Time) {
+    fn handle_removal_result(&mut self, id: u64, result: Result<(), KernelError>, now: Time) {
         let Some(removal) = self.removals.get_mut(&id) else { return };
-        match answer {
+        match result {
             Err(error) if !error.already_gone() => {
                 let error = error.to_string();
                 if removal.refused.as_ref() != Some(&error) {
                     let (owner, text) = (removal.owner, removal.text.clone());
                     removal.refused = Some(error.clone());
-                    self.told.push(KernelNotice::Stays { owner, text, error });
+                    self.notices.push(KernelNotice::RemovalFailed { owner, text, error });
                 }
                 self.goals.refused(Goal::Absent(id), now);
             }
-            answer => {
+            result => {
                 self.goals.met(Goal::Absent(id));
                 let Some(removal) = self.removals.remove(&id) else { return };
-                self.left |= matches!(removal.form, Form::Address(_));
-                if answer.is_ok() {
-                    let key = removal.form.key();
-                    for _ in 0..removal.form.notifications() {
+                self.left |= matches!(removal.object, Object::Address(_));
+                if result.is_ok() {
+                    let key = removal.object.key();
+                    for _ in 0..removal.object.notifications() {
                         self.expect_removal(key, now);
                     }
                     if let Key::Address(ifindex, ip, prefix_len) = key {
                         self.address_left(ifindex, ip, prefix_len);
                     }
                 }
-                self.disown(&removal.form);
+                self.disown(&removal.object);
                 // Owners that need it in another form (with a new label) get it now. And the kernel takes what
                 // a removal leaves unsaid for "any": it may have removed a route with another metric.
-                self.request_others_again(removal.form.key(), now);
-                if answer.is_ok() && self.may_have_copies(&removal.form) {
-                    self.remove(removal.owner, removal.text, removal.form);
+                self.request_others_again(removal.object.key(), now);
+                if result.is_ok() && self.may_have_copies(&removal.object) {
+                    self.remove(removal.owner, removal.text, removal.object);
                 }
             }
         }
@@ -318,14 +322,16 @@ impl KernelState {
     /// Whether a removal has to be repeated until nothing is found. A route that is requested again before its
     /// interface is known is there twice if the kernel chooses another one. Not where that could take a route of the
     /// machine, or one that is held.
-    fn may_have_copies(&self, form: &Form) -> bool {
-        let Form::Route(route) = form else { return false };
+    fn may_have_copies(&self, object: &Object) -> bool {
+        let Object::Route(route) = object else { return false };
         let has_gateway = |hop: &NextHop| route.hops.iter().any(|it| it.gateway == hop.gateway);
-        let mut held = (self.held.get(&form.key()).into_iter().flatten())
-            .filter_map(|(owner, index)| self.slots.get(owner)?.pieces.get(*index)?.form.as_ref());
+        let mut held =
+            (self.held.get(&object.key()).into_iter().flatten()).filter_map(|(owner, index)| {
+                self.slots.get(owner)?.entries.get(*index)?.object.as_ref()
+            });
         route.hops.iter().any(|hop| hop.gateway.is_some() && hop.ifindex.is_none())
-            && has_our_protocol(form)
-            && !held.any(|it| matches!(it, Form::Route(it) if it.hops.iter().any(has_gateway)))
+            && has_our_protocol(object)
+            && !held.any(|it| matches!(it, Object::Route(it) if it.hops.iter().any(has_gateway)))
     }
 
     /// Removals that the kernel refuses: owner, object, error.

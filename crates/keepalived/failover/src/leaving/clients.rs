@@ -63,11 +63,11 @@ impl Clients {
         let name = &event.name;
         let reply = match &event.kind {
             EventKind::Yielded { successor: Some(successor), after } => {
-                let doubt = router().as_ref().and_then(doubt).unwrap_or_default();
-                Reply::Done(format!("{successor} took over after {}{doubt}", seconds(*after)))
+                let warning = router().as_ref().and_then(successor_warning).unwrap_or_default();
+                Reply::Done(format!("{successor} took over after {}{warning}", seconds(*after)))
             }
             EventKind::Yielded { successor: None, after } => {
-                given_up(name, &format!("within {}", seconds(*after)))
+                released_without_successor(name, &format!("within {}", seconds(*after)))
             }
             EventKind::HandoverFailed { waited } => Reply::Error(format!(
                 "no node took over within {}: {name} stays MASTER on this node",
@@ -118,15 +118,15 @@ pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     }
     let group = all.groups.iter().find(|group| group.members.contains(&router));
     let members = all.routers.iter().filter(|it| group.is_some_and(|g| g.members.contains(&it.id)));
-    let mut unheard = members.filter(|it| it.state == State::Backup && it.master.is_none());
-    match unheard.next() {
-        Some(member) => given_up(&member.name, "so far"),
+    let mut without_master = members.filter(|it| it.state == State::Backup && it.master.is_none());
+    match without_master.next() {
+        Some(member) => released_without_successor(&member.name, "so far"),
         None => Reply::Done(format!("{name} is handed over")),
     }
 }
 
 /// The reply for a member of a sync group that was released with the others, without a successor.
-fn given_up(name: &str, when: &str) -> Reply {
+fn released_without_successor(name: &str, when: &str) -> Reply {
     Reply::Error(format!(
         "{name} was released, but no node was seen to take over {when}\n\
          the rest of its sync group has moved to a node that may not reach this network\n\
@@ -137,7 +137,7 @@ fn given_up(name: &str, when: &str) -> Reply {
 /// A warning if the successor may be unhealthy. A BACKUP sends nothing, and an advert does not explain a low priority.
 /// But if checks can move the addresses, a healthy node has a higher priority than this one would with a failed check,
 /// and its priority has not dropped by a weight since it was first seen.
-fn doubt(router: &RouterSnapshot) -> Option<String> {
+fn successor_warning(router: &RouterSnapshot) -> Option<String> {
     let master = router.master.as_ref()?;
     let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));
     if theirs == 1 && router.terms.iter().all(|term| term.weight.is_none()) {
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_says_who_took_over_or_that_nobody_did() {
+    fn reply_names_the_successor_or_reports_that_there_is_none() {
         let mut handovers = Clients::default();
         let successor = Some("198.51.100.12".parse().unwrap());
         let after = Duration::from_millis(613);
@@ -205,17 +205,17 @@ mod tests {
                 Reply::Error("no node took over within 1.0 s: A stays MASTER on this node".into()),
             ),
         ] {
-            let (answer, answers) = sync_channel(1);
-            handovers.wait(vec![RouterId(1)], answer);
+            let (sender, replies) = sync_channel(1);
+            handovers.wait(vec![RouterId(1)], sender);
             handovers.follow(&event(2, kind.clone()), || None);
             handovers.follow(&event(1, EventKind::HandedOver), || None);
             handovers.reply_unless(|_| false);
-            assert!(answers.try_recv().is_err(), "another router, or not the end");
+            assert!(replies.try_recv().is_err(), "another router, or not the end");
             handovers.follow(&event(1, kind), || None);
             handovers.reply_unless(|_| true);
             assert_eq!(handovers.0.is_empty(), matches!(expected, Reply::Error(_)));
             handovers.reply_unless(|_| false);
-            assert_eq!(answers.try_recv(), Ok(expected));
+            assert_eq!(replies.try_recv(), Ok(expected));
             assert!(handovers.0.is_empty());
         }
     }

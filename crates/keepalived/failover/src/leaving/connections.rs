@@ -68,13 +68,13 @@ impl Worker {
         site: &Site,
     ) -> Result<Survey, KernelError> {
         let (leaving, others) = targets.keys().partition(|ip| targets[ip].scope.is_leaving);
-        ask_proxies(&(&self.leaving - &leaving), AddressAction::Stay);
+        query_proxies(&(&self.leaving - &leaving), AddressAction::Stay);
         self.leaving = leaving;
         if targets.is_empty() {
             return Ok(Survey::default());
         }
-        let mut datagrams = ask_proxies(&self.leaving, AddressAction::Leave).1;
-        datagrams.extend(ask_proxies(&others, AddressAction::Count).1);
+        let mut datagrams = query_proxies(&self.leaving, AddressAction::Leave).1;
+        datagrams.extend(query_proxies(&others, AddressAction::Count).1);
         // The kernel cannot filter by that option, so it is only requested where such sockets can work.
         let transparent_except = may_have_policy_routing().then(|| site.local.clone());
         let selection = Selection { transparent_except, ..Selection::on(targets.keys().copied()) };
@@ -198,7 +198,8 @@ pub(super) fn tcp_flows(
 pub(super) fn by_port(addresses: &[IpAddr]) -> Result<Vec<OpenConnections>, KernelError> {
     let selection = Selection::on(addresses.iter().copied());
     let mut counts = BTreeMap::<_, u64>::new();
-    for flow in tcp_flows(&selection)?.chain(ask_proxies(&selection.local, AddressAction::Count).1)
+    for flow in
+        tcp_flows(&selection)?.chain(query_proxies(&selection.local, AddressAction::Count).1)
     {
         *counts.entry((flow.local, flow.protocol)).or_default() += 1;
     }
@@ -235,7 +236,7 @@ pub(super) fn close(closes: &[Close]) -> Vec<u64> {
     let start = Instant::now();
     let close_in_proxies = || {
         let action = AddressAction::Close { opened_before: Clock::Monotonic.now() };
-        ask_proxies(&selection.local.iter().copied().filter(is_wanted).collect(), action)
+        query_proxies(&selection.local.iter().copied().filter(is_wanted).collect(), action)
     };
     let (mut sessions, datagrams) = close_in_proxies();
     while sessions > 0 && start.elapsed() < PROXY_CLOSE_TIME {
@@ -262,7 +263,7 @@ pub(super) fn log_failed_reset(error: &KernelError) {
 }
 
 /// Returns how many client connections the proxies have on these addresses, and those of them that are not TCP.
-fn ask_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<Flow>) {
+fn query_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<Flow>) {
     let (mut total, mut all) = (0, Vec::new());
     if addresses.is_empty() {
         return (total, all);

@@ -16,7 +16,7 @@ use super::connections::{Site, Target};
 use super::forwarding::Path;
 use crate::anycast::Anycast;
 use crate::kernel::{KernelState, Owner};
-use crate::plan::{Holding, Plan};
+use crate::plan::{ObjectSet, Plan};
 use crate::routers::Routers;
 use crate::vmac::Devices;
 
@@ -48,7 +48,7 @@ impl Host for View<'_> {
     }
 
     fn configured_addresses(&self, router: RouterId) -> Vec<IpAddr> {
-        self.holding(router).into_iter().flat_map(|it| &it.addresses).map(Address::ip).collect()
+        self.objects(router).into_iter().flat_map(|it| &it.addresses).map(Address::ip).collect()
     }
 
     fn leaving_addresses(&self, router: RouterId) -> Vec<IpAddr> {
@@ -72,12 +72,12 @@ impl Host for View<'_> {
         let mut leaving: HashSet<_> = self.leaving_addresses(router).into_iter().collect();
         // Sockets on a link-local address are bound to its interface.
         leaving.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
-        let holding = self.holding(router);
-        let is_closed = holding.is_some_and(|it| it.is_closed);
-        let has_rules = holding.is_some_and(|it| !it.rules.is_empty());
+        let objects = self.objects(router);
+        let is_blocked = objects.is_some_and(|it| it.is_blocked);
+        let has_rules = objects.is_some_and(|it| !it.rules.is_empty());
         let obstacles = [
             (self.frame.is_orphaned(), "the supervisor has exited"),
-            (is_closed, "the addresses accept no connections (no_accept)"),
+            (is_blocked, "the addresses accept no connections (no_accept)"),
             (has_rules, "responses may need the virtual_rules, which leave with the instance"),
             (leaving.is_empty(), "no address leaves this machine"),
         ];
@@ -162,15 +162,15 @@ impl View<'_> {
             .collect()
     }
 
-    fn holding(&self, router: RouterId) -> Option<&Holding> {
-        self.routers.plan(self.plan, router).map(|it| &it.holding)
+    fn objects(&self, router: RouterId) -> Option<&ObjectSet> {
+        self.routers.plan(self.plan, router).map(|it| &it.objects)
     }
 
     /// The configuration of each virtual IP. If several instances have it, one that holds it is preferred.
     fn configured(&self) -> HashMap<IpAddr, &Address> {
         let mut all = HashMap::new();
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            for address in &plan.holding.addresses {
+            for address in &plan.objects.addresses {
                 if self.engine.holds(router) || !all.contains_key(&address.ip()) {
                     all.insert(address.ip(), address);
                 }
@@ -183,7 +183,7 @@ impl View<'_> {
     fn leaving_routes(&self, router: RouterId) -> Vec<Network> {
         let held = self.kernel.held_addresses(Owner::Router(router));
         let subnets = held.map(|it| Network::new(it.ip, it.prefix_len).masked());
-        let routes = self.holding(router).into_iter().flat_map(|it| &it.routes);
+        let routes = self.objects(router).into_iter().flat_map(|it| &it.routes);
         let routes = routes.filter(|it| it.kind == RouteKind::Unicast).map(|it| it.destination);
         let mut all: Vec<_> = subnets.chain(routes).collect();
         all.dedup();
@@ -208,10 +208,11 @@ impl View<'_> {
     /// The interface and MAC address by which nodes exchange the packets of an address on this interface. Below a VMAC
     /// that is its parent.
     fn forwarding_link(&self, ifindex: u32) -> Result<(&Link, [u8; 6]), String> {
-        let link = self.kernel.link_at(ifindex).and_then(|it| match self.devices.made(&it.name) {
-            true => self.kernel.link_at(it.parent?),
-            false => Some(it),
-        });
+        let link =
+            self.kernel.link_at(ifindex).and_then(|it| match self.devices.is_managed(&it.name) {
+                true => self.kernel.link_at(it.parent?),
+                false => Some(it),
+            });
         let link = link.ok_or("the interface of an address is missing")?;
         if self.kernel.table_of(link.index).is_some() {
             return Err(format!("{} is in a VRF", link.name));

@@ -28,7 +28,7 @@ const MAX_PROBES: usize = 65_536;
 
 /// The kernel objects of a node that drains, or is about to. Creating and dropping it blocks for tens of milliseconds.
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct DrainRoutes {
     /// Before the guard, so that it is dropped first.
     _device: OwnedFd,
     ifindex: u32,
@@ -42,7 +42,7 @@ pub(super) struct Keeper {
     received: HashSet<Arrival>,
 }
 
-impl Keeper {
+impl DrainRoutes {
     /// `resumed`: the addresses that an earlier process was draining. Connections to their new master continue.
     ///
     /// # Errors

@@ -9,11 +9,11 @@ use vrrp::{Secret, Transport, Version};
 use super::*;
 
 /// A machine with one interface.
-struct Bench {
+struct FakeMachine {
     sources: Vec<(&'static str, IpAddr)>,
 }
 
-impl Machine for Bench {
+impl Machine for FakeMachine {
     fn mtu(&self, interface: &str) -> Option<u32> {
         (interface == "eth0").then_some(9000)
     }
@@ -75,7 +75,7 @@ fn plan_of(text: &str) -> (Model, Plan) {
     let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
     let model =
         keepalived_conf::lower::lower(&loaded.tree, &keepalived_conf::lower::BuiltinNames).model;
-    let machine = Bench {
+    let machine = FakeMachine {
         sources: vec![
             ("eth0", "198.51.100.1".parse().unwrap()),
             ("eth0", "fe80::1".parse().unwrap()),
@@ -125,7 +125,7 @@ fn settings_of_an_instance_reach_the_engine() {
 }
 
 #[test]
-fn secrets_reach_the_engine_and_a_missing_key_file_keeps_the_instance_back() {
+fn secrets_reach_the_engine_and_a_missing_key_file_breaks_the_instance() {
     let (_, plan) =
         plan_of(&instance(" authentication {\n auth_type PASS\n auth_pass secret12\n }"));
     assert_eq!(plan.engine.routers[0].auth, Auth::Pass(Secret::new(*b"secret12")));
@@ -163,7 +163,7 @@ fn a_missing_source_counts_where_it_is_tracked_or_peers_send_to_it() {
 }
 
 #[test]
-fn an_owner_may_speak_from_the_address_that_it_owns() {
+fn owner_may_send_from_its_virtual_address() {
     let alone = |priority: u8| {
         let text = format!(
             "vrrp_instance A {{\n interface eth7\n virtual_router_id 51\n priority {priority}
@@ -176,7 +176,7 @@ fn an_owner_may_speak_from_the_address_that_it_owns() {
 }
 
 #[test]
-fn interfaces_that_matter_are_those_that_are_used_or_tracked() {
+fn used_and_tracked_interfaces_are_watched() {
     let (_, plan) = plan_of(
         "vrrp_instance A {\n interface eth0\n virtual_router_id 51
  track_interface {\n eth1\n eth2 weight -20\n eth0 weight 5\n }
@@ -203,13 +203,17 @@ fn an_interface_that_is_needed_has_no_weight() {
 }
 
 #[test]
-fn one_way_of_several_is_no_fault() {
+fn multipath_route_needs_only_a_common_interface() {
     let routes = " virtual_routes {\n default nexthop dev eth1 nexthop dev eth2\n }";
     let (_, plan) = plan_of(&instance(routes));
     assert_eq!(tracks(&plan), [(TrackKind::Interface, "eth0", None, false)]);
     let routes = " virtual_routes {\n default via 192.0.2.8 or 192.0.2.9 dev eth1\n }";
     let (_, plan) = plan_of(&instance(routes));
-    assert_eq!(tracks(&plan)[1..], [(TrackKind::Interface, "eth1", None, false)], "common interface");
+    assert_eq!(
+        tracks(&plan)[1..],
+        [(TrackKind::Interface, "eth1", None, false)],
+        "common interface"
+    );
 }
 
 #[test]
@@ -222,7 +226,7 @@ fn the_interfaces_of_rules_count() {
 }
 
 #[test]
-fn a_script_that_cannot_run_is_told_and_needed() {
+fn unrunnable_script_is_reported_and_affects_fitness() {
     let (_, plan) = plan_of(
         &("vrrp_script chk {\n script /nonexistent/check\n}\n".to_owned()
             + &instance(" track_script {\n chk\n }")),
@@ -234,7 +238,7 @@ fn a_script_that_cannot_run_is_told_and_needed() {
 }
 
 #[test]
-fn trackers_that_nobody_tracks_cost_nothing() {
+fn unused_trackers_are_left_out() {
     let files = "track_file used {\n file /tmp/a\n}\ntrack_file idle {\n file /tmp/b\n}\n";
     let (_, plan) =
         plan_of(&(files.to_owned() + &instance(" track_file {\n used weight 3 reverse\n }")));
@@ -248,19 +252,19 @@ fn excluded_addresses_are_held_and_not_advertised() {
     let (_, plan) = plan_of(&instance(
         " virtual_ipaddress_excluded {\n 2001:db8::100/64\n 198.51.100.105/24\n }",
     ));
-    let holding = &plan.routers[0].holding;
-    assert_eq!((holding.addresses.len(), holding.advertised), (3, 1));
+    let objects = &plan.routers[0].objects;
+    assert_eq!((objects.addresses.len(), objects.advertised), (3, 1));
     assert_eq!(plan.engine.routers[0].addresses.len(), 1);
 }
 
 #[test]
-fn a_vmac_sends_and_holds_unless_told_to_send_by_the_base() {
+fn vmac_sends_the_adverts_unless_vmac_xmit_base_is_set() {
     let (_, plan) = plan_of(&instance(" use_vmac v51"));
     assert_eq!(plan.routers[0].transmit.as_deref(), Some("v51"));
-    assert_eq!(plan.routers[0].holding.addresses[0].device(), Some("v51"));
+    assert_eq!(plan.routers[0].objects.addresses[0].device(), Some("v51"));
     let (_, plan) = plan_of(&instance(" use_vmac v51\n vmac_xmit_base"));
     assert_eq!(plan.routers[0].transmit, None);
-    assert_eq!(plan.routers[0].holding.addresses[0].device(), Some("v51"));
+    assert_eq!(plan.routers[0].objects.addresses[0].device(), Some("v51"));
 }
 
 #[test]
@@ -278,7 +282,7 @@ fn a_vmac_with_ipv6_has_a_link_local_address() {
     let added = |lines: &str| {
         let (_, plan) =
             plan_of(&instance(&format!(" virtual_ipaddress_excluded {{\n{lines}\n }}")));
-        let added = plan.routers[0].holding.addresses.iter().skip(1 + lines.lines().count());
+        let added = plan.routers[0].objects.addresses.iter().skip(1 + lines.lines().count());
         added.map(|it| format!("{} {}", it.network, it.device().unwrap())).collect::<Vec<_>>()
     };
     let global = "2001:db8::1/64 use_vmac\n2001:db8::2 use_vmac";
@@ -288,7 +292,7 @@ fn a_vmac_with_ipv6_has_a_link_local_address() {
 }
 
 #[test]
-fn a_router_without_interface_speaks_in_its_vrf() {
+fn router_without_an_interface_sends_through_its_vrf() {
     let (_, plan) = plan_of(
         "vrrp_instance A {\n vrf blue\n virtual_router_id 51\n unicast_src_ip 198.51.100.1
  unicast_peer {\n 198.51.100.2\n }\n virtual_ipaddress {\n 198.51.100.100 dev eth1\n }
@@ -301,16 +305,16 @@ fn a_router_without_interface_speaks_in_its_vrf() {
 }
 
 #[test]
-fn an_ipvlan_speaks_from_its_own_address_if_it_has_one() {
+fn ipvlan_sends_from_its_own_address_if_it_has_one() {
     let (_, plan) = plan_of(&instance(" use_ipvlan ipv51 198.51.100.51/24"));
     assert_eq!(plan.engine.routers[0].source, Some([198, 51, 100, 51].into()));
-    assert_eq!(plan.routers[0].holding.addresses[0].device(), Some("eth0"), "as Keepalived does");
+    assert_eq!(plan.routers[0].objects.addresses[0].device(), Some("eth0"), "as Keepalived does");
     let (_, plan) = plan_of(&instance(" use_ipvlan ipv51"));
     assert_eq!(plan.engine.routers[0].source, Some([198, 51, 100, 1].into()));
 }
 
 #[test]
-fn groups_and_paces_are_taken_over() {
+fn sync_groups_and_garp_intervals_are_planned() {
     let (_, plan) = plan_of(
         &("global_defs {\n vrrp_garp_interval 0.05\n}\n\
            garp_group {\n garp_interval 0.2\n interfaces {\n eth0\n eth1\n }\n}\n\
@@ -318,15 +322,15 @@ fn groups_and_paces_are_taken_over() {
             .to_owned()
             + &instance("")),
     );
-    assert_eq!(plan.gaps.garp, Duration::from_millis(50));
-    let (lane, gaps) = plan.lanes["eth1"];
-    assert_eq!((lane, gaps.garp), (Lane::Group(0), Duration::from_millis(200)));
+    assert_eq!(plan.intervals.garp, Duration::from_millis(50));
+    let (lane, intervals) = plan.lanes["eth1"];
+    assert_eq!((lane, intervals.garp), (Lane::Group(0), Duration::from_millis(200)));
     assert_eq!(plan.engine.groups[0].members, ["A"]);
     assert_eq!(plan.engine.groups[0].tracks[0].name, "eth9");
 }
 
 #[test]
-fn routers_that_share_a_socket_each_bring_their_buffer() {
+fn routers_that_share_a_socket_add_up_their_buffers() {
     let (_, plan) = plan_of(&instance(""));
     let routers = std::iter::repeat_n(&plan.engine.routers[0], 40);
     let wanted = crate::sockets::wanted(routers, |_| None, |_| Some(4500));

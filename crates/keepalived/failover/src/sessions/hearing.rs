@@ -9,18 +9,18 @@ use std::time::Duration;
 use vrrp::Time;
 
 /// Timeout of a loopback probe. Unless the kernel is busy, it arrives before the send call returns.
-const WAY: Duration = Duration::from_millis(5);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long the result of a dropped probe is reused. Sessions fail together, and a probe for each would delay the
 /// packets by which other nodes monitor us.
-const DROPPED_FOR: Duration = Duration::from_millis(100);
+const DROP_VALIDITY: Duration = Duration::from_millis(100);
 /// A wake-up this late counts as a stall.
-const STILL: Duration = Duration::from_millis(100);
+const MIN_STALL: Duration = Duration::from_millis(100);
 /// How long after a stall a timeout is attributed to it: well above the detection time.
-const AFTER_STILL: Duration = Duration::from_millis(500);
+const STALL_AFTERMATH: Duration = Duration::from_millis(500);
 
 /// Whether this machine can receive packets.
 #[derive(Debug, Default)]
-pub(crate) struct Hearing {
+pub(crate) struct Reception {
     /// For IPv4 and IPv6.
     loopbacks: [Loopback; 2],
     /// When the last stall ended.
@@ -36,23 +36,23 @@ struct Loopback {
     dropped_at: Option<Time>,
 }
 
-impl Hearing {
+impl Reception {
     /// Records whether probes pass while this neighbour is known to be reachable.
-    pub(crate) fn note(&mut self, neighbour: IpAddr, now: Time) {
+    pub(crate) fn calibrate(&mut self, neighbour: IpAddr, now: Time) {
         let loopback = &mut self.loopbacks[usize::from(neighbour.is_ipv6())];
         loopback.has_passed = loopback.passes(neighbour, now) == Some(true);
     }
 
     /// Records that this process woke up `late` after its deadline.
-    pub(crate) fn note_waking(&mut self, late: Duration, now: Time) {
-        if late >= STILL {
+    pub(crate) fn record_wakeup(&mut self, late: Duration, now: Time) {
+        if late >= MIN_STALL {
             self.woke_at = Some(now);
         }
     }
 
     /// The local cause that may explain a timeout of this neighbour, for the log.
-    pub(crate) fn excuse(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
-        if self.woke_at.is_some_and(|at| now.since(at) < AFTER_STILL) {
+    pub(crate) fn local_cause(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
+        if self.woke_at.is_some_and(|at| now.since(at) < STALL_AFTERMATH) {
             return Some("after this node stalled");
         }
         self.is_lost(neighbour, now).then_some("while the local firewall drops all input")
@@ -69,15 +69,15 @@ impl Hearing {
 
 impl Loopback {
     fn has_just_dropped(&self, now: Time) -> bool {
-        self.dropped_at.is_some_and(|at| now.since(at) < DROPPED_FOR)
+        self.dropped_at.is_some_and(|at| now.since(at) < DROP_VALIDITY)
     }
 
     /// Whether the firewall lets a probe pass; `None` if none can be sent.
-    fn passes(&mut self, like: IpAddr, now: Time) -> Option<bool> {
+    fn passes(&mut self, neighbour: IpAddr, now: Time) -> Option<bool> {
         if self.has_just_dropped(now) {
             return Some(false);
         }
-        match echo(like).map_err(|error| error.kind()) {
+        match echo(neighbour).map_err(|error| error.kind()) {
             Ok(()) => Some(true),
             Err(ErrorKind::WouldBlock | ErrorKind::PermissionDenied) => {
                 self.dropped_at = Some(now);
@@ -89,13 +89,13 @@ impl Loopback {
 }
 
 /// Sends and receives a loopback packet in the family of this address.
-fn echo(like: IpAddr) -> io::Result<()> {
-    let own: IpAddr = match like {
+fn echo(neighbour: IpAddr) -> io::Result<()> {
+    let own: IpAddr = match neighbour {
         IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     };
     let socket = UdpSocket::bind((own, 0))?;
-    socket.set_read_timeout(Some(WAY))?;
+    socket.set_read_timeout(Some(PROBE_TIMEOUT))?;
     socket.send_to(&[0], socket.local_addr()?)?;
     socket.recv(&mut [0]).map(drop)
 }

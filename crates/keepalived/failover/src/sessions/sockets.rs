@@ -29,7 +29,7 @@ pub(super) struct Sockets {
     refused: BTreeMap<u64, io::ErrorKind>,
     retry_at: Option<Time>,
     /// The receivers are not registered with the event loop.
-    are_quiet: bool,
+    is_polled: bool,
     /// Sessions whose send error was logged.
     unsent: HashSet<Key>,
 }
@@ -43,7 +43,7 @@ impl Default for Sockets {
             batch: RecvBatch::new(BATCH, 64),
             refused: BTreeMap::new(),
             retry_at: None,
-            are_quiet: false,
+            is_polled: false,
             unsent: HashSet::new(),
         }
     }
@@ -83,12 +83,12 @@ impl Sockets {
             .map(|(hops, remote)| (hops, Family::of(&remote)))
             .map(|it| (token(it), it))
             .collect();
-        self.be_quiet(false, events);
+        self.set_polled(false, events);
         // Closing a descriptor also deregisters it.
         self.receivers.retain(|token, _| needed.contains_key(token));
         self.refused.retain(|token, _| needed.contains_key(token));
         self.retry_at = None;
-        let mut complaints = Vec::new();
+        let mut errors = Vec::new();
         for (token, (hops, family)) in needed {
             if self.receivers.contains_key(&token) {
                 continue;
@@ -101,22 +101,22 @@ impl Sockets {
                 Err(error) => {
                     self.retry_at = Some(now + RETRY);
                     if self.refused.insert(token, error.kind()).is_none() {
-                        complaints
+                        errors
                             .push(format!("BFD is unavailable: UDP port {}: {error}", hops.port()));
                     }
                 }
             }
         }
-        complaints
+        errors
     }
 
     /// Sets whether packets wait for the next turn instead of waking the event loop.
-    pub(super) fn be_quiet(&mut self, quiet: bool, events: &EventLoop) {
-        if self.are_quiet == quiet {
+    pub(super) fn set_polled(&mut self, polled: bool, events: &EventLoop) {
+        if self.is_polled == polled {
             return;
         }
         for (token, receiver) in &self.receivers {
-            let changed = match quiet {
+            let changed = match polled {
                 true => events.deregister(receiver),
                 false => events.register(receiver, Token(*token), Interest::Readable),
             };
@@ -124,12 +124,12 @@ impl Sockets {
                 log::error!("event loop: {error}");
             }
         }
-        self.are_quiet = quiet;
+        self.is_polled = polled;
     }
 
     /// The tokens of the sockets that must be polled, because they do not wake the event loop.
-    pub(super) fn quiet(&self) -> Vec<u64> {
-        self.receivers.keys().copied().filter(|_| self.are_quiet).collect()
+    pub(super) fn polled_tokens(&self) -> Vec<u64> {
+        self.receivers.keys().copied().filter(|_| self.is_polled).collect()
     }
 
     /// Receives one batch, and passes each packet on. Returns whether more may be waiting.
@@ -210,11 +210,11 @@ fn open(token: u64, family: Family, hops: Hops, events: &EventLoop) -> io::Resul
 
 /// Two tokens for each port: IPv4 and IPv6.
 fn token((hops, family): (Hops, Family)) -> u64 {
-    let place = Hops::ALL.iter().take_while(|it| **it != hops).count();
-    TOKENS.start() + 2 * place as u64 + u64::from(family == Family::V6)
+    let index = Hops::ALL.iter().take_while(|it| **it != hops).count();
+    TOKENS.start() + 2 * index as u64 + u64::from(family == Family::V6)
 }
 
 fn hops_of(token: u64) -> Option<Hops> {
-    let place = token.checked_sub(*TOKENS.start())? / 2;
-    Hops::ALL.get(usize::try_from(place).ok()?).copied()
+    let index = token.checked_sub(*TOKENS.start())? / 2;
+    Hops::ALL.get(usize::try_from(index).ok()?).copied()
 }

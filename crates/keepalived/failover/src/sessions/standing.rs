@@ -7,27 +7,33 @@ use bfd::{Session, State};
 use vrrp::Time;
 
 /// A neighbour gets this many idle intervals (`idle_tx`) to bring a session up.
-const PACKETS: u32 = 3;
+const GRACE_INTERVALS: u32 = 3;
 
 /// The reported state of a session's path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct PathStatus {
     /// Whether the path works; `None`: not known yet.
     pub(super) works: Option<bool>,
     /// The end of the grace period, in which a session that is not up changes nothing.
     until: Option<Time>,
 }
 
-impl Standing {
+impl PathStatus {
     /// For a session that starts or resumes on a running node: the known state stays until the neighbour has had time
     /// to respond.
-    pub(super) fn patient(known: Option<bool>, session: &Session, now: Time) -> Self {
-        Self { works: known, until: Some(now + patience(session)) }
+    pub(super) fn with_grace(known: Option<bool>, session: &Session, now: Time) -> Self {
+        Self { works: known, until: Some(now + grace_period(session)) }
     }
 
     /// Applies the session's state. `ended`: the neighbour shut it down administratively. Returns whether
-    /// [`Standing::works`] has changed.
-    pub(super) fn look(&mut self, state: State, ended: bool, session: &Session, now: Time) -> bool {
+    /// [`PathStatus::works`] has changed.
+    pub(super) fn update(
+        &mut self,
+        state: State,
+        ended: bool,
+        session: &Session,
+        now: Time,
+    ) -> bool {
         let before = self.works;
         match (state, self.until) {
             (State::Up, until) => {
@@ -40,20 +46,20 @@ impl Standing {
             (_, Some(until)) if until > now => {}
             // The neighbour is sending again after its shutdown.
             (State::Init, None) if before != Some(false) => {
-                self.until = Some(now + patience(session));
+                self.until = Some(now + grace_period(session));
             }
             _ => (self.works, self.until) = (Some(false), None),
         }
         self.works != before
     }
 
-    /// When to call [`Self::look`] again.
+    /// When to call [`Self::update`] again.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.until
     }
 
     /// Why a session that is not up changes nothing; `None`: it is up, or counts as down.
-    pub(super) fn waits(&self, session: &Session) -> Option<String> {
+    pub(super) fn wait_reason(&self, session: &Session) -> Option<String> {
         let neighbor = session.key().remote;
         if session.state() == State::Up || self.works == Some(false) {
             return None;
@@ -65,14 +71,14 @@ impl Standing {
         } else {
             format!(
                 "waiting up to {:?} for {neighbor}; the state is unchanged until then",
-                patience(session)
+                grace_period(session)
             )
         })
     }
 }
 
-fn patience(session: &Session) -> Duration {
-    PACKETS * session.settings().idle_tx.duration()
+fn grace_period(session: &Session) -> Duration {
+    GRACE_INTERVALS * session.settings().idle_tx.duration()
 }
 
 #[cfg(test)]
@@ -93,9 +99,9 @@ mod tests {
         now: Time,
         nodes: [Sessions; 2],
         id: SessionId,
-        standing: Standing,
+        status: PathStatus,
         /// The reported states, each with its time in milliseconds.
-        told: Vec<(Option<bool>, u64)>,
+        reported: Vec<(Option<bool>, u64)>,
     }
 
     fn address(node: u8) -> IpAddr {
@@ -112,15 +118,15 @@ mod tests {
         fn new(known: Option<bool>) -> Self {
             let (now, mut nodes) = (Time::from_millis(0), [Sessions::new(1), Sessions::new(2)]);
             let id = nodes[0].add(key(0), SETTINGS, now);
-            let standing = Standing::patient(known, nodes[0].session(id).unwrap(), now);
-            Self { now, nodes, id, standing, told: Vec::new() }
+            let status = PathStatus::with_grace(known, nodes[0].session(id).unwrap(), now);
+            Self { now, nodes, id, status, reported: Vec::new() }
         }
 
-        fn neighbor_begins(&mut self) {
+        fn start_neighbor(&mut self) {
             self.nodes[1].add(key(1), SETTINGS, self.now);
         }
 
-        fn neighbor_ends(&mut self) {
+        fn stop_neighbor(&mut self) {
             let id = self.nodes[1].iter().next().unwrap().id();
             self.nodes[1].remove(id, self.now);
         }
@@ -132,16 +138,16 @@ mod tests {
             self.run(away);
             self.nodes[0].resume(&saved, SETTINGS, self.now);
             let session = self.nodes[0].session(self.id).unwrap();
-            self.standing = Standing::patient(self.standing.works, session, self.now);
-            self.look(None);
+            self.status = PathStatus::with_grace(self.status.works, session, self.now);
+            self.update(None);
         }
 
-        fn look(&mut self, change: Option<(State, bool)>) {
+        fn update(&mut self, change: Option<(State, bool)>) {
             let Some(session) = self.nodes[0].session(self.id) else { return };
             let (state, ended) = change.unwrap_or((session.state(), session.neighbor_ended()));
-            if self.standing.look(state, ended, session, self.now) {
+            if self.status.update(state, ended, session, self.now) {
                 let at = self.now.since(Time::from_millis(0)).as_millis() as u64;
-                self.told.push((self.standing.works, at));
+                self.reported.push((self.status.works, at));
             }
         }
 
@@ -166,15 +172,15 @@ mod tests {
                             }
                             Output::Change(it) if node == 0 => {
                                 let ended = it.cause == bfd::Cause::NeighborAdminDown;
-                                self.look(Some((it.to, ended)));
+                                self.update(Some((it.to, ended)));
                             }
                             _ => {}
                         }
                     }
                 }
-                if self.standing.poll_timeout().is_some_and(|at| at <= self.now) {
-                    self.look(None);
-                    let next = self.standing.poll_timeout();
+                if self.status.poll_timeout().is_some_and(|at| at <= self.now) {
+                    self.update(None);
+                    let next = self.status.poll_timeout();
                     assert!(next.is_none_or(|at| at > self.now), "the timer did not advance");
                 }
                 self.now += MS;
@@ -187,57 +193,57 @@ mod tests {
     }
 
     #[test]
-    fn a_new_session_changes_nothing_before_its_neighbour_could_answer() {
+    fn new_session_keeps_the_known_state_during_the_grace_period() {
         // Its path was up, with another source address.
         let mut link = Link::new(Some(true));
-        link.look(None);
+        link.update(None);
         link.run(1500 * MS);
-        link.neighbor_begins();
+        link.start_neighbor();
         link.run(5000 * MS);
-        assert_eq!((link.state(), &*link.told), (State::Up, &[][..]));
+        assert_eq!((link.state(), &*link.reported), (State::Up, &[][..]));
         // From then on a failure counts at once.
         link.nodes[1] = Sessions::new(4);
         link.run(100 * MS);
-        assert!(matches!(*link.told, [(Some(false), 6500..6600)]), "{:?}", link.told);
+        assert!(matches!(*link.reported, [(Some(false), 6500..6600)]), "{:?}", link.reported);
         // A neighbour that never responds is down after the grace period.
         let mut link = Link::new(None);
         link.run(5000 * MS);
-        assert_eq!(link.told, [(Some(false), 3000)]);
+        assert_eq!(link.reported, [(Some(false), 3000)]);
     }
 
     #[test]
-    fn a_crash_of_this_process_is_no_failure_of_the_path() {
+    fn process_crash_is_not_a_path_failure() {
         let mut link = Link::new(None);
-        link.neighbor_begins();
+        link.start_neighbor();
         link.run(5000 * MS);
-        let told = link.told.clone();
-        assert!(matches!(*told, [(Some(true), _)]), "{told:?}");
+        let reported = link.reported.clone();
+        assert!(matches!(*reported, [(Some(true), _)]), "{reported:?}");
         // The neighbour's session times out, and needs a second to recover.
         link.crash(200 * MS);
         link.run(5000 * MS);
-        assert_eq!((link.state(), &link.told), (State::Up, &told));
+        assert_eq!((link.state(), &link.reported), (State::Up, &reported));
         assert!(link.nodes[0].session(link.id).unwrap().counters().failures > 0, "no timeout");
         // A path that was cut meanwhile is down after the grace period.
         link.nodes[1] = Sessions::new(4);
         link.crash(20 * MS);
         link.run(5000 * MS);
-        assert_eq!(link.told[1..], [(Some(false), 10_200 + 20 + 3000)]);
+        assert_eq!(link.reported[1..], [(Some(false), 10_200 + 20 + 3000)]);
     }
 
     #[test]
-    fn a_neighbour_that_ends_on_purpose_changes_nothing() {
+    fn administrative_shutdown_keeps_the_state() {
         let mut link = Link::new(None);
-        link.neighbor_begins();
+        link.start_neighbor();
         link.run(5000 * MS);
-        link.neighbor_ends();
+        link.stop_neighbor();
         link.run(10_000 * MS);
-        assert_eq!((link.state(), link.told.len()), (State::Down, 1), "{:?}", link.told);
+        assert_eq!((link.state(), link.reported.len()), (State::Down, 1), "{:?}", link.reported);
         // The shutdown survives a restart.
         link.crash(100 * MS);
         link.run(10_000 * MS);
-        assert_eq!((link.state(), link.told.len()), (State::Down, 1), "{:?}", link.told);
-        link.neighbor_begins();
+        assert_eq!((link.state(), link.reported.len()), (State::Down, 1), "{:?}", link.reported);
+        link.start_neighbor();
         link.run(5000 * MS);
-        assert_eq!((link.state(), link.told.len()), (State::Up, 1), "{:?}", link.told);
+        assert_eq!((link.state(), link.reported.len()), (State::Up, 1), "{:?}", link.reported);
     }
 }

@@ -66,7 +66,7 @@ fn daemon(role: SyncRole) -> SyncDaemon {
 }
 
 #[test]
-fn the_id_is_the_instance_s_unless_it_is_given() {
+fn id_defaults_to_the_vrid() {
     let plain = settings(&model(&global("eth0 VI_1"))).unwrap();
     let expected = Settings { instance: "VI_1".into(), master: daemon(SyncRole::Master) };
     assert_eq!(plain, expected);
@@ -86,14 +86,14 @@ fn the_id_is_the_instance_s_unless_it_is_given() {
 
 /// As in Keepalived 2.2.7: in a mixed pair, a backup with another id drops what the master sends.
 #[test]
-fn old_spellings_have_keepalived_s_ids() {
+fn legacy_syntax_gets_the_same_ids_as_in_keepalived() {
     let id = |text: &str| settings(&model(text)).unwrap().master.sync_id;
     assert_eq!(id(&global("eth0 VI_1 7")), 7);
     assert_eq!(id(&INSTANCE.replacen('{', "{\n lvs_sync_daemon_interface eth0", 1)), 0);
 }
 
 #[test]
-fn what_is_not_tied_to_an_instance_is_the_balancer_s() {
+fn daemon_without_an_instance_belongs_to_the_balancer() {
     let untied = model(&global("eth0 id 5"));
     assert_eq!(settings(&untied), None);
     // The balancer then runs even without a virtual server.
@@ -103,54 +103,54 @@ fn what_is_not_tied_to_an_instance_is_the_balancer_s() {
 }
 
 #[test]
-fn it_sends_as_master_and_receives_otherwise() {
+fn daemon_sends_as_master_and_receives_otherwise() {
     let kernel = Shared::default();
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
     for role in [SyncRole::Backup, SyncRole::Master, SyncRole::Backup] {
-        assert_eq!(keeper.establish(Some(&daemon(role))), Some(CHECK_INTERVAL));
+        assert_eq!(reconciler.reconcile(Some(&daemon(role))), Some(CHECK_INTERVAL));
         assert_eq!(kernel.roles(), [role]);
         let requests = kernel.0.borrow().counts().requests;
-        assert_eq!(keeper.establish(Some(&daemon(role))), Some(CHECK_INTERVAL));
+        assert_eq!(reconciler.reconcile(Some(&daemon(role))), Some(CHECK_INTERVAL));
         assert_eq!(kernel.0.borrow().counts().requests, requests, "it runs undisturbed");
     }
-    assert_eq!(keeper.establish(None), None);
+    assert_eq!(reconciler.reconcile(None), None);
     assert_eq!(kernel.roles(), []);
 }
 
 #[test]
-fn what_an_earlier_life_left_is_taken_over() {
+fn daemon_of_an_earlier_process_is_adopted() {
     let kernel = Shared::default();
     let left = [SyncRole::Master, SyncRole::Backup].map(|role| Request::StartDaemon(daemon(role)));
     kernel.clone().apply(&left);
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
-    keeper.establish(Some(&daemon(SyncRole::Master)));
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
+    reconciler.reconcile(Some(&daemon(SyncRole::Master)));
     assert_eq!(kernel.roles(), [SyncRole::Master]);
     assert_eq!(kernel.0.borrow().counts().requests, 3, "the master was not touched");
     // Other settings: it is started again.
     let other = SyncDaemon { sync_id: 9, ..daemon(SyncRole::Master) };
-    keeper.establish(Some(&other));
+    reconciler.reconcile(Some(&other));
     assert_eq!(kernel.clone().daemons().unwrap()[0].sync_id, 9);
 }
 
 #[test]
-fn what_somebody_stopped_is_started_at_the_next_look() {
+fn stopped_daemon_is_restarted_at_the_next_check() {
     let kernel = Shared::default();
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
     let wanted = daemon(SyncRole::Backup);
-    assert_eq!(keeper.establish(Some(&wanted)), Some(CHECK_INTERVAL));
+    assert_eq!(reconciler.reconcile(Some(&wanted)), Some(CHECK_INTERVAL));
     kernel.clone().apply(&[Request::StopDaemon(SyncRole::Backup)]);
-    assert_eq!(keeper.establish(Some(&wanted)), Some(CHECK_INTERVAL));
+    assert_eq!(reconciler.reconcile(Some(&wanted)), Some(CHECK_INTERVAL));
     assert_eq!(kernel.roles(), [SyncRole::Backup]);
 }
 
 #[test]
-fn it_is_started_anew_with_its_interface() {
+fn daemon_is_restarted_when_its_interface_is_recreated() {
     let kernel = Shared::default();
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
     let mut requests_with = |interfaces: &[&str]| {
         kernel.0.borrow_mut().with_interfaces(interfaces.iter().copied());
         let before = kernel.0.borrow().counts().requests;
-        assert_eq!(keeper.establish(Some(&daemon(SyncRole::Backup))), Some(CHECK_INTERVAL));
+        assert_eq!(reconciler.reconcile(Some(&daemon(SyncRole::Backup))), Some(CHECK_INTERVAL));
         assert_eq!(kernel.roles(), [SyncRole::Backup]);
         kernel.0.borrow().counts().requests - before
     };
@@ -160,95 +160,95 @@ fn it_is_started_anew_with_its_interface() {
 }
 
 #[test]
-fn a_refusal_is_told_once_and_tried_again() {
+fn refusal_is_logged_once_and_retried() {
     let kernel = Shared::default();
     kernel.0.borrow_mut().with_interfaces([]);
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
-    assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(RETRY));
-    let complaint = keeper.complaint.clone().unwrap();
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
+    assert_eq!(reconciler.reconcile(Some(&daemon(SyncRole::Master))), Some(RETRY));
+    let last_error = reconciler.last_error.clone().unwrap();
     let expected = "start master sync daemon on eth0, id 51: No such device\n  \
                     hint: there is no interface eth0";
-    assert_eq!(complaint, expected);
+    assert_eq!(last_error, expected);
     kernel.0.borrow_mut().with_interfaces(["eth0"]);
-    assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(CHECK_INTERVAL));
-    assert_eq!(keeper.complaint, None);
+    assert_eq!(reconciler.reconcile(Some(&daemon(SyncRole::Master))), Some(CHECK_INTERVAL));
+    assert_eq!(reconciler.last_error, None);
     assert_eq!(kernel.roles(), [SyncRole::Master]);
 }
 
 #[test]
 fn a_refusal_is_shown_while_it_lasts() {
     let kernel = Shared::default();
-    let mut keeper = Reconciler::new(|| Ok(kernel.clone()));
+    let mut reconciler = Reconciler::new(|| Ok(kernel.clone()));
     let daemons = SyncDaemons {
         settings: settings(&model(&global("eth0 VI_1"))),
-        trouble: Arc::clone(&keeper.trouble),
+        shared_error: Arc::clone(&reconciler.shared_error),
         ..SyncDaemons::default()
     };
     let refused =
         "lvs_sync_daemon is not running: start master sync daemon on eth0, id 51: No such device";
     for (interface, notice) in [("eth1", Some(refused)), ("eth0", None)] {
         kernel.0.borrow_mut().with_interfaces([interface]);
-        let (orders, inbox) = mpsc::channel();
-        orders.send(Some(daemon(SyncRole::Master))).unwrap();
-        drop(orders);
-        keeper.run(&inbox);
+        let (commands, inbox) = mpsc::channel();
+        commands.send(Some(daemon(SyncRole::Master))).unwrap();
+        drop(commands);
+        reconciler.run(&inbox);
         assert_eq!(daemons.notice().as_deref(), notice);
     }
 }
 
 #[test]
-fn a_kernel_without_ipvs_is_no_trouble() {
-    let mut keeper = Reconciler::<FakeIpvs, _>::new(|| Err(OpenError::Missing(None)));
-    assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(RETRY_MISSING));
-    let complaint = keeper.complaint.clone().unwrap();
+fn kernel_without_ipvs_is_reported_and_retried_slowly() {
+    let mut reconciler = Reconciler::<FakeIpvs, _>::new(|| Err(OpenError::Missing(None)));
+    assert_eq!(reconciler.reconcile(Some(&daemon(SyncRole::Master))), Some(RETRY_MISSING));
+    let last_error = reconciler.last_error.clone().unwrap();
     assert!(
-        complaint.starts_with("the kernel has no IPVS\n  hint: run `modprobe ip_vs`"),
-        "{complaint}"
+        last_error.starts_with("the kernel has no IPVS\n  hint: run `modprobe ip_vs`"),
+        "{last_error}"
     );
-    assert_eq!(keeper.establish(None), None, "nothing need be stopped");
+    assert_eq!(reconciler.reconcile(None), None, "nothing need be stopped");
 }
 
 #[test]
-fn only_the_latest_order_counts_and_the_end_is_the_end() {
-    let (orders, inbox) = mpsc::channel();
+fn only_the_latest_command_is_executed() {
+    let (commands, inbox) = mpsc::channel();
     let kernel = Shared::default();
     for role in [SyncRole::Backup, SyncRole::Master, SyncRole::Backup, SyncRole::Master] {
-        orders.send(Some(daemon(role))).unwrap();
+        commands.send(Some(daemon(role))).unwrap();
     }
-    drop(orders);
+    drop(commands);
     Reconciler::new(|| Ok(kernel.clone())).run(&inbox);
     assert_eq!(kernel.roles(), [SyncRole::Master]);
     assert_eq!(kernel.0.borrow().counts().requests, 1);
 }
 
 #[test]
-fn a_daemon_that_does_not_stop_is_told_again_at_the_end() {
-    let (orders, inbox) = mpsc::channel();
+fn failed_stop_is_retried_at_exit() {
+    let (commands, inbox) = mpsc::channel();
     let kernel = Shared::default();
     kernel.clone().apply(&[Request::StartDaemon(daemon(SyncRole::Master))]);
     for _ in 0..2 {
         kernel.0.borrow_mut().refuse_next(KernelError::TimedOut);
     }
-    orders.send(None).unwrap();
-    drop(orders);
+    commands.send(None).unwrap();
+    drop(commands);
     Reconciler::new(|| Ok(kernel.clone())).run(&inbox);
     assert_eq!(kernel.roles(), []);
 }
 
 #[test]
-fn real_time_the_end_waits_for_a_busy_kernel() {
-    let (orders, inbox) = mpsc::channel();
+fn real_time_exit_waits_for_a_busy_kernel() {
+    let (commands, inbox) = mpsc::channel();
     let (end, ended) = mpsc::channel::<()>();
     let mut daemons = SyncDaemons {
         settings: settings(&model(&global("eth0 VI_1"))),
-        thread: Some(Thread { orders, ended }),
+        thread: Some(Thread { commands, ended }),
         ..SyncDaemons::default()
     };
     let (done, stopped) = mpsc::channel();
     std::thread::spawn(move || {
-        let order = inbox.recv().unwrap();
-        std::thread::sleep(LAST_STOP + LAST_STOP / 4);
-        done.send(order).unwrap();
+        let command = inbox.recv().unwrap();
+        std::thread::sleep(STOP_RETRY_TIME + STOP_RETRY_TIME / 4);
+        done.send(command).unwrap();
         drop(end);
     });
     daemons.stop();
@@ -257,12 +257,12 @@ fn real_time_the_end_waits_for_a_busy_kernel() {
 }
 
 #[test]
-fn the_thread_is_told_what_changed_only() {
-    let (orders, inbox) = mpsc::channel();
+fn thread_receives_only_changes() {
+    let (commands, inbox) = mpsc::channel();
     let (_end, ended) = mpsc::channel();
     let mut daemons = SyncDaemons {
         settings: settings(&model(&global("eth0 VI_1"))),
-        thread: Some(Thread { orders, ended }),
+        thread: Some(Thread { commands, ended }),
         ..SyncDaemons::default()
     };
     for holds in [false, false, true, true, false] {
@@ -276,7 +276,7 @@ fn the_thread_is_told_what_changed_only() {
     daemons.follow(true);
     daemons.detach();
     daemons.follow(false);
-    let told: Vec<_> = inbox.iter().map(|it| it.map(|it| (it.role, it.sync_id))).collect();
+    let last_sent: Vec<_> = inbox.iter().map(|it| it.map(|it| (it.role, it.sync_id))).collect();
     let expected = [
         Some((SyncRole::Backup, 51)),
         Some((SyncRole::Master, 51)),
@@ -285,5 +285,5 @@ fn the_thread_is_told_what_changed_only() {
         None,
         Some((SyncRole::Master, 51)),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(last_sent, expected);
 }

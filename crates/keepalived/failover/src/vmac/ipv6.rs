@@ -17,7 +17,7 @@ fn is_off(name: &str) -> bool {
 
 /// The parent of a managed interface.
 #[derive(Clone, Debug)]
-pub(super) struct Below {
+pub(super) struct Parent {
     name: String,
     /// Whether it had IPv6 when ours last did. If not, it has no routes to lose.
     had_ipv6: bool,
@@ -29,13 +29,13 @@ impl Devices {
     pub(crate) fn enable_ipv6(&mut self, model: &Model) -> bool {
         let mut is_done = true;
         for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
-            if self.made(device.name) && !self.with_ipv6.contains_key(device.name) {
+            if self.is_managed(device.name) && !self.with_ipv6.contains_key(device.name) {
                 let has_ipv6 = !is_off(device.parent);
                 // The previous process left it off, and the routes are still missing.
-                let stays_off = !has_ipv6 && self.lack_of_ipv6(device.name).is_some();
-                let below =
-                    Below { name: device.parent.to_owned(), had_ipv6: has_ipv6 || stays_off };
-                self.with_ipv6.insert(device.name.to_owned(), below);
+                let stays_off = !has_ipv6 && self.ipv6_error(device.name).is_some();
+                let parent_state =
+                    Parent { name: device.parent.to_owned(), had_ipv6: has_ipv6 || stays_off };
+                self.with_ipv6.insert(device.name.to_owned(), parent_state);
                 if stays_off {
                     continue;
                 }
@@ -56,29 +56,32 @@ impl Devices {
 
     /// Enables IPv6 again after a write of `all/disable_ipv6 = 1`, which also affects our interfaces. It stays off
     /// while the parent has lost IPv6 too, because the routes to the clients are gone. Returns whether the results of
-    /// [`Self::lack_of_ipv6`] have changed.
+    /// [`Self::ipv6_error`] have changed.
     pub(crate) fn restore_ipv6(&mut self) -> bool {
-        for (name, below) in &mut self.with_ipv6 {
+        for (name, parent_state) in &mut self.with_ipv6 {
             // Read in this order: a write of `all` between the reads must not look like a change of the parent alone.
-            let has_ipv6 = !is_off(&below.name);
-            if has_ipv6 != below.had_ipv6 && sys::sysctl::read(&key(name)).is_ok_and(|it| it == "0")
+            let has_ipv6 = !is_off(&parent_state.name);
+            if has_ipv6 != parent_state.had_ipv6
+                && sys::sysctl::read(&key(name)).is_ok_and(|it| it == "0")
             {
-                below.had_ipv6 = has_ipv6;
+                parent_state.had_ipv6 = has_ipv6;
             }
         }
         let before = std::mem::take(&mut self.refused_ipv6);
-        let off = self.with_ipv6.iter().filter(|(name, _)| self.made(name) && is_off(name));
-        let off: Vec<_> = off.map(|(name, below)| (name.clone(), below.clone())).collect();
-        for (name, below) in off {
-            let lost_below = (below.had_ipv6 && is_off(&below.name)).then_some(below.name);
-            if lost_below.is_none() && self.set(&key(&name), "0", false) {
+        let off = self.with_ipv6.iter().filter(|(name, _)| self.is_managed(name) && is_off(name));
+        let off: Vec<_> =
+            off.map(|(name, parent_state)| (name.clone(), parent_state.clone())).collect();
+        for (name, parent_state) in off {
+            let parent_without_ipv6 =
+                (parent_state.had_ipv6 && is_off(&parent_state.name)).then_some(parent_state.name);
+            if parent_without_ipv6.is_none() && self.set(&key(&name), "0", false) {
                 log::warn!(
                     "{name}: another program set disable_ipv6, which removes its IPv6 addresses: \
                      resetting it to 0"
                 );
                 continue;
             }
-            let setting = key(lost_below.as_deref().unwrap_or(&name));
+            let setting = key(parent_without_ipv6.as_deref().unwrap_or(&name));
             let text = format!("{name} has no IPv6: set {setting} to 0, and reload");
             if before.get(&name) != Some(&text) {
                 log::error!("{text}");
@@ -90,13 +93,14 @@ impl Devices {
 
     /// Whether [`Self::restore_ipv6`] should run when this interface gets IPv6.
     pub(crate) fn awaits_ipv6_of(&self, parent: &str) -> bool {
-        self.with_ipv6.iter().any(|(name, below)| {
-            below.name == parent && (!below.had_ipv6 || self.refused_ipv6.contains_key(name))
+        self.with_ipv6.iter().any(|(name, parent_state)| {
+            parent_state.name == parent
+                && (!parent_state.had_ipv6 || self.refused_ipv6.contains_key(name))
         })
     }
 
     /// The error message if IPv6 is off on one of our interfaces, and [`Self::restore_ipv6`] has not enabled it.
-    pub(crate) fn lack_of_ipv6(&self, name: &str) -> Option<String> {
+    pub(crate) fn ipv6_error(&self, name: &str) -> Option<String> {
         self.refused_ipv6.get(name).filter(|_| is_off(name)).cloned()
     }
 }

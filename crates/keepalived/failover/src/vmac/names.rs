@@ -11,33 +11,34 @@ use super::wanted::{Device, wanted};
 /// The `new` configuration with the names that its VMACs keep in a reload from the `old` one.
 pub fn with_kept_names(old: &Model, new: &Model) -> Model {
     let devices = wanted(old);
-    let made: Vec<&str> = devices.iter().map(|it| it.name).collect();
+    let managed: Vec<&str> = devices.iter().map(|it| it.name).collect();
     let is = |device: &Device<'_>, name: &str| {
         devices
             .iter()
             .any(|it| it.name == name && it.parent == device.parent && it.kind == device.kind)
     };
     let mut model = new.clone();
-    change(&mut model, &kept(new, &made, is));
+    change(&mut model, &kept(new, &managed, is));
     model
 }
 
-/// Maps configured names to new ones, so that the VMACs in `made` are kept: generated names depend on the order of the
+/// Maps configured names to new ones, so that the VMACs in `managed` are kept: generated names depend on the order of the
 /// instances. An interface whose name is kept by another gets a free one. `is` returns whether the interface with a
 /// name is that device.
 pub(super) fn kept(
     model: &Model,
-    made: &[&str],
+    managed: &[&str],
     is: impl Fn(&Device<'_>, &str) -> bool,
 ) -> BTreeMap<String, String> {
-    let (devices, written) = (wanted(model), written(model));
-    let (settled, open): (Vec<&Device<'_>>, Vec<&Device<'_>>) =
-        devices.iter().partition(|device| written.contains(device.name) || is(device, device.name));
+    let (devices, explicit_names) = (wanted(model), explicit_names(model));
+    let (settled, open): (Vec<&Device<'_>>, Vec<&Device<'_>>) = devices
+        .iter()
+        .partition(|device| explicit_names.contains(device.name) || is(device, device.name));
     let mut taken: HashSet<String> = settled.iter().map(|it| it.name.to_owned()).collect();
     let mut names: BTreeMap<String, String> = BTreeMap::new();
     // The ipvlans of an interface cannot be distinguished.
     for device in open.iter().filter(|it| it.is_vmac()) {
-        let own = made
+        let own = managed
             .iter()
             .copied()
             .find(|name| is_device_name(name, device.prefix, device.vrid) && is(device, name));
@@ -57,7 +58,7 @@ pub(super) fn kept(
 }
 
 /// The names that the configuration sets or refers to, which must mean the same as after a start.
-fn written(model: &Model) -> HashSet<&str> {
+fn explicit_names(model: &Model) -> HashSet<&str> {
     let mut names: HashSet<&str> = model.interfaces().into_iter().collect();
     let naming = model.vrrp.iter().filter(|it| it.names_its_device);
     names.extend(naming.filter_map(|it| it.own_device.as_ref()).map(OwnDevice::name));
@@ -76,7 +77,7 @@ fn candidates(device: &Device<'_>) -> impl Iterator<Item = String> {
 }
 
 /// Maps configured names that are taken to free ones. `is_foreign` returns whether a foreign interface has a name.
-pub(super) fn instead(
+pub(super) fn replace_taken(
     devices: &[Device<'_>],
     is_foreign: impl Fn(&Device<'_>, &str) -> bool,
 ) -> BTreeMap<String, String> {
@@ -125,7 +126,11 @@ mod tests {
     const MAC: [u8; 6] = [0, 0, 0x5e, 0, 1, 51];
 
     /// The VMAC names of an instance on eth0 with an address on eth1, and the interfaces that remain.
-    fn settled(there: &[(&str, u32, [u8; 6])], made: &[&str], name: &str) -> (String, String) {
+    fn settled(
+        existing: &[(&str, u32, [u8; 6])],
+        managed: &[&str],
+        name: &str,
+    ) -> (String, String) {
         let text = format!(
             "vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n use_vmac {name}\n use_vmac_addr
  virtual_ipaddress {{\n 198.51.100.100\n 203.0.113.100 dev eth1\n }}\n}}\n"
@@ -133,14 +138,14 @@ mod tests {
         let loaded = keepalived_conf::load_text(&text, &keepalived_conf::Options::default());
         let mut model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = FakeKernel::with_links(3);
-        for &(name, parent, mac) in there {
+        for &(name, parent, mac) in existing {
             let request = Request::CreateMacvlan { parent, name: name.into(), mac, group: None };
             assert_eq!(kernel.apply(&[request]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
         let mut devices = isolated();
-        devices.inherit(&made.iter().map(|&it| it.to_owned()).collect::<Vec<_>>(), Vec::new());
-        devices.settle(&mut model, &mut kernel);
+        devices.inherit(&managed.iter().map(|&it| it.to_owned()).collect::<Vec<_>>(), Vec::new());
+        devices.prepare(&mut model, &mut kernel);
         let names: Vec<_> = wanted(&model).iter().map(|device| device.name).collect();
         let held = model.vrrp[0].all_addresses().map(|it| it.device().unwrap());
         assert!(held.eq(names.iter().copied()), "each address is on its VMAC");
@@ -150,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_somebody_else_has_is_not_ours() {
-        let settled = |there: &[_], name| settled(there, &[], name).0;
+    fn name_of_a_foreign_interface_is_replaced() {
+        let settled = |existing: &[_], name| settled(existing, &[], name).0;
         assert_eq!(settled(&[], ""), "vrrp.51 vrrp1.51");
         assert_eq!(settled(&[("vrrp.51", 3, MAC)], ""), "vrrp2.51 vrrp1.51", "on eth2");
         assert_eq!(settled(&[("vip", 1, [2; 6])], "vip"), "vrrp1.51 vrrp.51", "another MAC");
@@ -159,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_process_left_is_used_or_removed() {
+    fn leftover_vmac_is_reused_or_removed() {
         let left = [("vrrp.51", 1, MAC), ("vrrp1.51", 2, MAC)];
         let is = |names: (String, String), expected: (&str, &str)| {
             assert_eq!((names.0.as_str(), names.1.as_str()), expected);
@@ -178,9 +183,9 @@ mod tests {
 
     #[test]
     fn a_generated_name_stays_unless_the_configuration_needs_another() {
-        let names = |there: &[(&str, u32, [u8; 6])], name: &str| {
-            let made: Vec<&str> = there.iter().map(|it| it.0).collect();
-            settled(there, &made, name).0
+        let names = |existing: &[(&str, u32, [u8; 6])], name: &str| {
+            let managed: Vec<&str> = existing.iter().map(|it| it.0).collect();
+            settled(existing, &managed, name).0
         };
         let swapped = [("vrrp1.51", 1, MAC), ("vrrp.51", 2, MAC)];
         assert_eq!(names(&swapped, ""), "vrrp1.51 vrrp.51");
@@ -193,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vmac_that_was_left_makes_way_for_the_ipvlan_of_its_router() {
+    fn leftover_vmac_is_removed_for_the_ipvlan_of_its_router() {
         let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51
  use_ipvlan v1 198.51.100.5\n virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
@@ -203,7 +208,7 @@ mod tests {
             let left = Request::CreateMacvlan { parent, name: "left".into(), mac, group: None };
             assert_eq!(kernel.apply(&[left]), [Ok(())]);
             let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-            isolated().settle(&mut model, &mut kernel);
+            isolated().prepare(&mut model, &mut kernel);
             assert_eq!(kernel.link("left").is_some(), stays, "{mac:?} on {parent}");
         }
     }
@@ -220,14 +225,14 @@ mod tests {
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
         let mut devices = isolated();
         for _ in 0..2 {
-            devices.settle(&mut model, &mut kernel);
+            devices.prepare(&mut model, &mut kernel);
             devices.create(&model, &mut kernel);
             assert_eq!(kernel.index_of("vrrp.51"), Some(3), "a reload keeps it");
         }
     }
 
     #[test]
-    fn what_changes_while_a_vmac_is_created_is_left_to_the_monitor() {
+    fn other_links_are_not_read_while_a_vmac_is_created() {
         let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n use_vmac\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
@@ -241,14 +246,14 @@ mod tests {
 
     /// Another program took the name after the names were chosen.
     #[test]
-    fn no_address_gets_on_a_foreign_interface() {
+    fn foreign_interface_gets_no_address() {
         let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n use_vmac eth1\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(2))).unwrap();
         let mut devices = isolated();
         assert!(!devices.create(&model, &mut kernel));
-        assert_eq!((kernel.index_of("eth1"), devices.troubles().len()), (None, 1));
+        assert_eq!((kernel.index_of("eth1"), devices.errors().len()), (None, 1));
         assert!(devices.remove(&mut kernel));
         assert_eq!(kernel.index_of("eth1"), Some(2), "it is still there");
     }

@@ -50,11 +50,11 @@ pub(crate) fn wanted(model: &Model) -> Vec<Device<'_>> {
     if devices.is_empty() {
         return devices;
     }
-    let places: HashMap<&str, usize> =
-        devices.iter().enumerate().map(|(place, device)| (device.name, place)).collect();
+    let indexes: HashMap<&str, usize> =
+        devices.iter().enumerate().map(|(index, device)| (device.name, index)).collect();
     for address in model.vrrp.iter().flat_map(Instance::all_addresses) {
-        let place = address.vmac.as_deref().and_then(|name| places.get(name));
-        if let Some(device) = place.and_then(|&place| devices.get_mut(place))
+        let index = address.vmac.as_deref().and_then(|name| indexes.get(name));
+        if let Some(device) = index.and_then(|&index| devices.get_mut(index))
             && !device.families.contains(&address.family())
         {
             device.families.push(address.family());
@@ -88,8 +88,8 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
 /// Whether an interface is attached where one created on `parent` would be.
 pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
     // A macvlan that is created on a macvlan, as in a container, is attached to the parent of that macvlan.
-    let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
-    link.parent == below
+    let lower = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
+    link.parent == lower
 }
 
 impl Device<'_> {
@@ -115,11 +115,11 @@ impl Device<'_> {
 
     /// Whether an interface matches this one by kind, MAC and parent, whatever its name.
     pub(super) fn is(&self, link: &Link, parent: &Link) -> bool {
-        let is_it = match self.kind {
+        let is_match = match self.kind {
             Kind::Vmac(mac) => link.kind == LinkKind::Macvlan && link.hw_address == mac,
             Kind::Ipvlan { .. } => link.kind == LinkKind::Ipvlan,
         };
-        is_it && is_on(link, parent)
+        is_match && is_on(link, parent)
     }
 
     /// Whether an interface prevents creating this one: the kernel allows a MAC once per parent, and no ipvlan beside
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_elsewhere_have_vmacs_if_that_is_asked_for() {
+    fn use_vmac_addr_creates_vmacs_for_other_interfaces() {
         assert_eq!(shown(&model("")), []);
         assert_eq!(shown(&model(" use_vmac")), [("vrrp.51", "eth0", vec![Family::V4])]);
         let both = model(" use_vmac\n use_vmac_addr");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_of_that_name_may_be_another_one() {
+    fn interface_is_matched_by_mac_and_parent() {
         let model = model(" use_vmac_addr");
         let devices = wanted(&model);
         let [device, _] = &devices[..] else { panic!("one for each family") };

@@ -14,10 +14,10 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
 use sys::channel::Incoming;
 
-use crate::{Ear, Node, WAIT_LIMIT, instance, ip, passed, wait};
+use crate::{Listener, Node, WAIT_LIMIT, encoded, instance, ip, wait};
 
 /// An owner's address and the default route belong to the machine. They survive a lost carrier, a crash and a stop.
-pub(crate) fn what_stood_before_is_there_after() {
+pub(crate) fn preexisting_objects_survive() {
     ip("route add default via 198.51.100.254 dev near");
     ip("address add 203.0.113.1/24 dev near");
     ip("rule add from 203.0.113.0/24 table 5 priority 500 protocol static");
@@ -38,9 +38,9 @@ static_rules {\n from 203.0.113.0/24 table 5 priority 500\n}\n"
     ip("link set far up");
     node.await_address("198.51.100.100", true);
     node.crash(&text);
-    node.await_word(&FromRole::Ready);
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.await_message(&FromRole::Ready);
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     for address in ["198.51.100.1", "203.0.113.1"] {
         assert!(node.has(address) && !node.was_removed(address), "{address}");
     }
@@ -50,7 +50,7 @@ static_rules {\n from 203.0.113.0/24 table 5 priority 500\n}\n"
 }
 
 /// The host's network configuration sets the virtual IP first. The kernel would remove the secondary address with it.
-pub(crate) fn a_first_address_is_a_leftover_too() {
+pub(crate) fn primary_virtual_address_is_removed_as_a_leftover() {
     let (vip, own) = ("198.51.100.100", "198.51.100.1");
     for name in ["all", "near"] {
         sys::sysctl::swap(&format!("net/ipv4/conf/{name}/promote_secondaries"), "0").unwrap();
@@ -67,17 +67,17 @@ pub(crate) fn a_first_address_is_a_leftover_too() {
         }
         let mut node =
             Node::start(&text(if occasion == "reload" { "198.51.100.101" } else { vip }));
-        node.await_word(&FromRole::Ready);
+        node.await_message(&FromRole::Ready);
         assert_eq!(node.has(vip), occasion != "start", "{occasion}");
         if occasion == "late address" {
             ip(&format!("address add {own}/24 dev near"));
         } else if occasion == "reload" {
-            let file = sys::memfd::sealed("test", &passed(&text(vip))).unwrap();
-            node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+            let file = sys::memfd::sealed("test", &encoded(&text(vip))).unwrap();
+            node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
         }
         node.await_address(vip, false);
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
+        node.send(&ToRole::Stop, &[]);
+        node.await_exit();
         assert!(node.has(own) && !node.was_removed(own), "{occasion}");
         assert!(node.has_route("0.0.0.0/0"), "{occasion}");
     }
@@ -93,22 +93,22 @@ pub(crate) fn an_owner_in_fault_keeps_no_leftovers() {
     assert!(node.has("198.51.100.1"));
 }
 
-pub(crate) fn ipv6_that_was_off_gets_its_address_back() {
+pub(crate) fn address_is_restored_when_ipv6_returns() {
     let vips = "198.51.100.100/24\n }\n virtual_ipaddress_excluded {\n 2001:db8::7/64";
     let off = "net/ipv6/conf/near/disable_ipv6";
     sys::sysctl::swap(off, "1").unwrap();
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     let mut node = Node::start(&instance("A", 51, vips));
     node.await_address("198.51.100.100", true);
     // By then the kernel has refused it.
-    ear.await_advert(3);
+    listener.await_advert(3);
     assert!(!node.has("2001:db8::7"));
     sys::sysctl::swap(off, "0").unwrap();
     node.await_address("2001:db8::7", true);
     ip("link set near mtu 1200");
     node.await_address("2001:db8::7", false);
-    let heard = ear.heard.len();
-    ear.await_advert(heard + 3);
+    let received = listener.received.len();
+    listener.await_advert(received + 3);
     ip("link set near mtu 1500");
     node.await_address("2001:db8::7", true);
     assert!(!node.was_removed("198.51.100.100"));
@@ -162,7 +162,7 @@ pub(crate) fn a_virtual_mac_of_ipv4_ignores_routers() {
     assert_eq!(sys::sysctl::read("net/ipv6/conf/vrrp.51/accept_ra").unwrap(), "0");
 }
 
-pub(crate) fn a_virtual_mac_needs_no_ipv6_below() {
+pub(crate) fn virtual_mac_needs_no_ipv6_on_its_parent() {
     sys::sysctl::swap("net/ipv6/conf/near/disable_ipv6", "1").unwrap();
     let mut node = Node::start(&instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {"));
     node.await_address("fe80::7", true);
@@ -182,7 +182,7 @@ pub(crate) fn a_new_mac_is_announced() {
 }
 
 /// Neighbours have learnt the former MAC from ARP requests.
-pub(crate) fn a_new_mac_below_a_vmac_is_announced() {
+pub(crate) fn new_mac_of_a_vmac_parent_is_announced() {
     let vips = "198.51.100.100/24\n }\n use_vmac\n garp_master_delay 0\n track_script {";
     let _node = Node::start(&instance("A", 51, vips));
     await_announcement("198.51.100.100", "00:00:5e:00:01:33");
@@ -203,7 +203,7 @@ pub(crate) fn await_announcement(address: &str, mac: &str) {
 }
 
 /// A process crashed before it could set the VMAC up.
-pub(crate) fn a_half_made_vmac_is_made_anew() {
+pub(crate) fn incomplete_vmac_is_recreated() {
     ip("link add link near vrrp.51 address 00:00:5e:00:01:33 type macvlan mode private");
     let text = instance("A", 51, "198.51.100.100/24").replace("version 3", "version 3\n use_vmac");
     Node::start(&text).await_address("198.51.100.100", true);
@@ -211,7 +211,7 @@ pub(crate) fn a_half_made_vmac_is_made_anew() {
 }
 
 /// Firewalls select their rules by interface group.
-pub(crate) fn a_virtual_mac_is_in_the_group_below() {
+pub(crate) fn virtual_mac_inherits_the_group_of_its_parent() {
     ip("link set near group 7");
     let mut node =
         Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
@@ -221,32 +221,33 @@ pub(crate) fn a_virtual_mac_is_in_the_group_below() {
 }
 
 /// The kernel would answer the successor's gratuitous ARP from the virtual MAC, and switches would learn the old port.
-pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
-    let is_deaf = || sys::sysctl::read("net/ipv4/conf/vrrp.51/drop_gratuitous_arp").unwrap() == "1";
+pub(crate) fn resigning_vmac_ignores_gratuitous_arp() {
+    let ignores_garp =
+        || sys::sysctl::read("net/ipv4/conf/vrrp.51/drop_gratuitous_arp").unwrap() == "1";
     // An owner becomes MASTER at once, and waits an interval for a successor.
     let text = instance("A", 51, "198.51.100.100/24")
         .replace("priority 200\n advert_int 0.1", "priority 255\n advert_int 30\n use_vmac");
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
     // A MASTER must learn that a gateway has moved.
-    assert!(!is_deaf());
-    node.order(&ToRole::Stop, &[]);
+    assert!(!ignores_garp());
+    node.send(&ToRole::Stop, &[]);
     let deadline = Instant::now() + WAIT_LIMIT;
-    while ear.resignations() == 0 {
-        wait(ear.receiver.as_fd(), deadline);
+    while listener.resignations() == 0 {
+        wait(listener.receiver.as_fd(), deadline);
     }
-    assert!(node.has("198.51.100.100") && is_deaf());
+    assert!(node.has("198.51.100.100") && ignores_garp());
     // The next process finds the interface as a killed one has left it.
     drop(node);
-    assert!(is_deaf());
+    assert!(ignores_garp());
     let mut node = Node::start(&text);
-    node.await_that(|_| !is_deaf());
+    node.await_until(|_| !ignores_garp());
 }
 
 /// Otherwise the node would keep sending from a virtual MAC that sends no adverts, and switches would learn the old
 /// port. Or it would reply to the successor's duplicate address detection.
-pub(crate) fn exclusive_addresses_go_at_once() {
+pub(crate) fn exclusive_addresses_are_removed_immediately() {
     // An owner becomes MASTER at once, and waits an interval for a successor.
     let owner = |name, vrid, vips| {
         instance(name, vrid, vips)
@@ -265,7 +266,7 @@ pub(crate) fn exclusive_addresses_go_at_once() {
     for address in exclusive.iter().chain(&ordinary) {
         node.await_address(address, true);
     }
-    node.order(&ToRole::Stop, &[]);
+    node.send(&ToRole::Stop, &[]);
     for address in exclusive {
         node.await_address(address, false);
     }
@@ -274,8 +275,8 @@ pub(crate) fn exclusive_addresses_go_at_once() {
 
 pub(crate) fn virtual_macs_are_silent_at_a_stop() {
     virtual_macs_are_silent(|node| {
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
+        node.send(&ToRole::Stop, &[]);
+        node.await_exit();
     });
 }
 
@@ -285,12 +286,12 @@ pub(crate) fn a_virtual_mac_that_stays_is_silent() {
         .replace("priority 200\n advert_int 0.1", "priority 200\n advert_int 30\n use_vmac");
     let options = Options { keep_addresses: true, ..Options::default() };
     let mut node = Node::start_as(&text, Launch { options, ..Launch::default() });
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
+    node.send(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_message(&FromRole::RefusalNoted);
     let all = SockProtocol::EthAll;
     let frames = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, all).unwrap();
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     assert!(node.kernel.links().unwrap().iter().any(|link| link.name == "vrrp.51"));
     let deadline = Instant::now() + WAIT_LIMIT;
     let mut frame = [0; 80];
@@ -305,9 +306,9 @@ pub(crate) fn a_virtual_mac_that_stays_is_silent() {
 pub(crate) fn virtual_macs_are_silent_at_a_reload() {
     virtual_macs_are_silent(|node| {
         let text = instance("A", 50, "198.51.100.100/24");
-        let file = sys::memfd::sealed("configuration", &passed(&text)).unwrap();
-        node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
-        node.await_that(|node| {
+        let file = sys::memfd::sealed("configuration", &encoded(&text)).unwrap();
+        node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+        node.await_until(|node| {
             node.kernel.links().unwrap().iter().all(|link| !link.name.starts_with("vrrp"))
         });
     });
@@ -326,8 +327,8 @@ fn virtual_macs_are_silent(remove: fn(&mut Node)) {
     let mut node = Node::start(&text.collect::<String>());
     (51..55).for_each(|vrid| node.await_address(&format!("fe80::{vrid}"), true));
     // The response is sent in a later turn than the announcements.
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
+    node.send(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_message(&FromRole::RefusalNoted);
     let all = SockProtocol::EthAll;
     let frames = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, all).unwrap();
     remove(&mut node);
@@ -338,7 +339,7 @@ fn virtual_macs_are_silent(remove: fn(&mut Node)) {
 }
 
 /// In a container /proc/sys is read-only. Without `arp_ignore` a BACKUP's VMAC replies for the machine's own address.
-pub(crate) fn settings_are_made_in_a_container() {
+pub(crate) fn settings_are_applied_in_a_container() {
     let of = |name: &str, keys: &[&str]| -> String {
         let read = |key| sys::sysctl::read(&format!("net/ipv4/conf/{name}/{key}")).unwrap();
         keys.iter().map(read).collect()
@@ -357,16 +358,16 @@ pub(crate) fn settings_are_made_in_a_container() {
         let keys = ["arp_ignore", "accept_local", "promote_secondaries", "rp_filter"];
         assert_eq!(of("vrrp.51", &keys), "1110");
         assert_eq!(of("near", &["arp_ignore", "arp_filter"]), "11");
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
+        node.send(&ToRole::Stop, &[]);
+        node.await_exit();
         assert_eq!(of("near", &["arp_ignore", "arp_filter"]), before);
     };
     std::thread::spawn(container).join().unwrap();
 }
 
 /// Another interface has the VMAC's name, and a killed process has left a VMAC behind.
-pub(crate) fn a_vip_is_on_no_foreign_interface() {
-    let place = |node: &mut Node| {
+pub(crate) fn vip_is_not_added_to_a_foreign_interface() {
+    let interface_of_vip = |node: &mut Node| {
         let vip = "198.51.100.100".parse::<std::net::IpAddr>().unwrap();
         let address = node.kernel.addresses().unwrap().into_iter().find(|it| it.ip == vip)?;
         let links = node.kernel.links().unwrap();
@@ -378,7 +379,7 @@ pub(crate) fn a_vip_is_on_no_foreign_interface() {
     ip("address add 198.51.100.100/24 dev old");
     let mut node =
         Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
-    node.await_that(|node| place(node).as_deref() == Some("vrrp1.51"));
+    node.await_until(|node| interface_of_vip(node).as_deref() == Some("vrrp1.51"));
 }
 
 /// The kernel silently drops an interface's routes with its last address.
@@ -389,18 +390,18 @@ pub(crate) fn routes_return_with_the_only_address() {
     ip("address add 203.0.113.1/25 dev side");
     let vips = "198.51.100.100/24\n }\n virtual_routes {\n 203.0.113.128/25 via 203.0.113.126";
     let mut node = Node::start(&instance("A", 51, vips));
-    node.await_that(|node| node.has_route("203.0.113.128/25"));
+    node.await_until(|node| node.has_route("203.0.113.128/25"));
     ip("address delete 203.0.113.1/25 dev side");
     assert!(!node.has_route("203.0.113.128/25"));
     ip("address add 203.0.113.1/25 dev side");
-    node.await_that(|node| node.has_route("203.0.113.128/25"));
+    node.await_until(|node| node.has_route("203.0.113.128/25"));
     ip("link set side down");
     assert!(!node.has_route("203.0.113.128/25"));
     ip("link set side up");
-    node.await_that(|node| node.has_route("203.0.113.128/25"));
+    node.await_until(|node| node.has_route("203.0.113.128/25"));
 }
 
-pub(crate) fn a_flushed_packet_filter_is_put_back() {
+pub(crate) fn flushed_firewall_is_restored() {
     let nft = |arguments: &[&str]| {
         let output = Command::new("nft").args(arguments).output().expect("nft is installed");
         String::from_utf8(output.stdout).unwrap()
@@ -431,7 +432,7 @@ pub(crate) fn a_flushed_packet_filter_is_put_back() {
 }
 
 /// A real server of direct routing has the address on `lo`, and serves it as a BACKUP.
-pub(crate) fn no_accept_holds_for_a_master_alone() {
+pub(crate) fn no_accept_applies_only_to_a_master() {
     ip("address add 198.51.100.100/32 dev lo");
     ip("link add side type veth peer name other");
     ip("link set side up");
@@ -441,7 +442,7 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
     let text = instance("A", 51, "198.51.100.100/24\n }\n no_accept\n track_interface {\n side");
     let mut watch = Watch::open().unwrap();
     let mut node = Node::start(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     for _ in 0..2 {
         let deadline = Instant::now() + WAIT_LIMIT;
         while !is_open() {
@@ -449,7 +450,7 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
             watch.saw_removal("");
         }
         ip("link set other up");
-        node.await_that(|node| {
+        node.await_until(|node| {
             let is_vip = |it: &netlink::Address| it.is_ours() && it.prefix_len == 24;
             node.kernel.addresses().unwrap().iter().any(is_vip)
         });
@@ -461,12 +462,12 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
 /// `notify_backup` still runs when the node becomes MASTER.
 pub(crate) fn notify_master_waits_for_no_script() {
     let directory = tempfile::tempdir().unwrap();
-    let told = directory.path().join("told");
+    let output = directory.path().join("told");
     // It ends only after `notify_master` has run.
     let wait =
-        format!("for i in `seq 400`; do test -s {} && break; sleep 0.01; done", told.display());
+        format!("for i in `seq 400`; do test -s {} && break; sleep 0.01; done", output.display());
     let script = |first: &str, word: &str| {
-        format!("\"/bin/sh -c '{first}; echo {word} >> {}'\"", told.display())
+        format!("\"/bin/sh -c '{first}; echo {word} >> {}'\"", output.display())
     };
     let scripts = format!(
         " notify_backup {}\n notify_master {}\n version 3",
@@ -476,15 +477,18 @@ pub(crate) fn notify_master_waits_for_no_script() {
     let mut node =
         Node::start(&instance("A", 51, "198.51.100.100/24").replace(" version 3", &scripts));
     node.await_address("198.51.100.100", true);
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     // `notify_master` runs again if the other script ends after it, and before the stop.
-    let told = std::fs::read_to_string(told).unwrap();
-    assert!(["master\nbackup\n", "master\nbackup\nmaster\n"].contains(&told.as_str()), "{told}");
+    let output = std::fs::read_to_string(output).unwrap();
+    assert!(
+        ["master\nbackup\n", "master\nbackup\nmaster\n"].contains(&output.as_str()),
+        "{output}"
+    );
 }
 
 /// The kernel removes them with the address, which is put back without a transition.
-pub(crate) fn routes_of_scripts_come_back() {
+pub(crate) fn routes_of_scripts_are_restored() {
     // The script adds an address to signal that the route exists.
     let script = |n: u8| {
         format!(
@@ -512,19 +516,19 @@ pub(crate) fn scripts_find_all_addresses() {
     /// The script adds this address when it is done.
     const DONE: &str = "203.0.113.9";
     let directory = tempfile::tempdir().unwrap();
-    let told = directory.path().join("told");
+    let output = directory.path().join("told");
     let all: String = (1..=200).map(|last| format!("2001:db8::{last}/128\n")).collect();
     let more = format!(
         " notify_master \"/bin/sh -c 'grep -c ^20010db8 /proc/net/if_inet6 > {}; ip address add {DONE} dev near'\"\n \
          virtual_ipaddress_excluded {{\n{all} }}\n version 3",
-        told.display()
+        output.display()
     );
     let mut node =
         Node::start(&instance("A", 51, "198.51.100.100/24").replace(" version 3", &more));
     node.await_address(DONE, true);
-    assert_eq!(std::fs::read_to_string(told).unwrap(), "200\n");
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    assert_eq!(std::fs::read_to_string(output).unwrap(), "200\n");
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
 }
 
 /// The session has been down since the start, and a reload makes the master track it.
@@ -540,15 +544,15 @@ pub(crate) fn a_dead_session_counts_once_tracked() {
         } else {
             "198.51.100.100/24"
         };
-        let file = sys::memfd::sealed("configuration", &passed(&text(tracks))).unwrap();
-        node.order(&ToRole::Reload { generation }, &[file.as_fd()]);
-        node.await_word(&FromRole::Reloaded { generation });
+        let file = sys::memfd::sealed("configuration", &encoded(&text(tracks))).unwrap();
+        node.send(&ToRole::Reload { generation }, &[file.as_fd()]);
+        node.await_message(&FromRole::Reloaded { generation });
     }
     node.await_address("198.51.100.100", false);
 }
 
 /// Below an MTU of 1280 the kernel drops an interface's IPv6 groups. A node without them becomes a second MASTER.
-pub(crate) fn adverts_are_heard_after_a_small_mtu() {
+pub(crate) fn adverts_are_received_after_a_small_mtu() {
     let is_member = || {
         let groups = std::fs::read_to_string("/proc/thread-self/net/igmp6").unwrap();
         groups.contains("ff020000000000000000000000000012")
@@ -560,7 +564,7 @@ pub(crate) fn adverts_are_heard_after_a_small_mtu() {
     assert!(!is_member());
     ip("link set near mtu 1500");
     // The link-local address is confirmed a second later, which causes an event.
-    node.await_that(|_| is_member());
+    node.await_until(|_| is_member());
 }
 
 /// The role crashes before it has confirmed a reload. The next process starts with the previous configuration, and is
@@ -570,13 +574,13 @@ pub(crate) fn a_half_applied_reload_leaves_nothing() {
     let more = "\n }\n virtual_ipaddress_excluded {\n 198.51.100.101/24\n }\n virtual_routes {\n 203.0.113.0/24 dev near";
     let (old, new) = (instance("A", 51, vips), instance("A", 51, &format!("{vips}{more}")));
     let mut node = Node::start(&new);
-    node.await_that(|node| node.has_route("203.0.113.0/24"));
+    node.await_until(|node| node.has_route("203.0.113.0/24"));
     node.role.kill().unwrap();
     ip("link set far down");
     node.crash(&old);
-    let file = sys::memfd::sealed("configuration", &passed(&new)).unwrap();
-    node.order(&ToRole::Reload { generation: 1 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 1 });
+    let file = sys::memfd::sealed("configuration", &encoded(&new)).unwrap();
+    node.send(&ToRole::Reload { generation: 1 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 1 });
     assert!(!node.has("198.51.100.101") && !node.has_route("203.0.113.0/24"));
 }
 
@@ -595,22 +599,22 @@ pub(crate) fn routes_are_watched_once_there_is_one() {
     let routes = "virtual_routes {\n 203.0.113.0/25 dev near no_track\n 203.0.113.0/24 dev near";
     let text = instance("A", 51, &format!("198.51.100.100/24\n }}\n {routes}"));
     let reload = |node: &mut Node, generation| {
-        let file = sys::memfd::sealed("configuration", &passed(&text)).unwrap();
-        node.order(&ToRole::Reload { generation }, &[file.as_fd()]);
-        node.await_that(|node| {
+        let file = sys::memfd::sealed("configuration", &encoded(&text)).unwrap();
+        node.send(&ToRole::Reload { generation }, &[file.as_fd()]);
+        node.await_until(|node| {
             node.has_route("203.0.113.0/24") && node.has_route("203.0.113.0/25")
         });
     };
     reload(&mut node, 2);
     ip("route delete 203.0.113.0/25");
     ip("route delete 203.0.113.0/24");
-    node.await_that(|node| node.has_route("203.0.113.0/24"));
+    node.await_until(|node| node.has_route("203.0.113.0/24"));
     assert!(!node.has_route("203.0.113.0/25"), "with `no_track` it waits for a reload");
     reload(&mut node, 3);
 }
 
 /// A MASTER that continued without its trackers would notice no failure.
-pub(crate) fn without_threads() {
+pub(crate) fn role_exits_without_tracker_threads() {
     let text = instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);

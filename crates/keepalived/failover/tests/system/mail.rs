@@ -4,24 +4,24 @@ use std::os::fd::AsFd;
 
 use control::supervisor::{FromRole, ToRole};
 
-use crate::{Node, instance, passed};
+use crate::{Node, encoded, instance};
 
 /// Starts a mail server that accepts everything. Returns its port and the received messages.
 fn mail_server() -> (u16, std::sync::mpsc::Receiver<String>) {
     use std::io::{BufRead, BufReader, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (tell, messages) = std::sync::mpsc::channel();
+    let (sender, messages) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut out = &stream;
             let _ = out.write_all(b"220 ready\r\n");
             let (mut message, mut in_message) = (String::new(), false);
             for line in BufReader::new(&stream).lines().map_while(Result::ok) {
-                let answer = match (in_message, line.as_str()) {
+                let reply = match (in_message, line.as_str()) {
                     (true, ".") => {
                         in_message = false;
-                        let _ = tell.send(std::mem::take(&mut message));
+                        let _ = sender.send(std::mem::take(&mut message));
                         "250 taken"
                     }
                     (true, line) => {
@@ -36,7 +36,7 @@ fn mail_server() -> (u16, std::sync::mpsc::Receiver<String>) {
                     (false, "QUIT") => "221 bye",
                     (false, _) => "250 ok",
                 };
-                let _ = out.write_all(format!("{answer}\r\n").as_bytes());
+                let _ = out.write_all(format!("{reply}\r\n").as_bytes());
             }
         }
     });
@@ -46,14 +46,14 @@ fn mail_server() -> (u16, std::sync::mpsc::Receiver<String>) {
 /// The alerts in a message: its subject, or the lines of its list.
 fn alerts(message: &str) -> Vec<String> {
     let marked = |mark: &str| {
-        let told = message.lines().filter_map(|line| line.split_once(mark));
-        told.map(|(_, alert)| alert.to_owned()).collect::<Vec<_>>()
+        let output = message.lines().filter_map(|line| line.split_once(mark));
+        output.map(|(_, alert)| alert.to_owned()).collect::<Vec<_>>()
     };
     let listed = marked("+0000 ");
     if listed.is_empty() { marked("Subject: [lb1] ") } else { listed }
 }
 
-pub(crate) fn alerts_are_mailed_to_the_last() {
+pub(crate) fn alerts_are_mailed_until_the_stop() {
     let (port, messages) = mail_server();
     let mailed = |name, vrid, vip| instance(name, vrid, vip).replacen("{\n", "{\n smtp_alert\n", 1);
     let text = |instances: &[String]| {
@@ -71,24 +71,25 @@ pub(crate) fn alerts_are_mailed_to_the_last() {
         node.await_address(vip, true);
     }
     let next = text(&[a, quiet]);
-    let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 2 });
+    let file = sys::memfd::sealed("next", &encoded(&next)).unwrap();
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 2 });
     // After this response an upgrade would kill the process.
-    node.order(&ToRole::EndChecks, &[]);
-    node.await_word(&FromRole::ChecksEnded);
-    let mut told: Vec<String> = messages.try_iter().flat_map(|message| alerts(&message)).collect();
-    assert_eq!(told.len(), 5, "{told:?}");
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
-    told.extend(messages.try_iter().flat_map(|message| alerts(&message)));
+    node.send(&ToRole::EndChecks, &[]);
+    node.await_message(&FromRole::ChecksEnded);
+    let mut output: Vec<String> =
+        messages.try_iter().flat_map(|message| alerts(&message)).collect();
+    assert_eq!(output.len(), 5, "{output:?}");
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
+    output.extend(messages.try_iter().flat_map(|message| alerts(&message)));
     let of = |name: &str| {
-        let own = told.iter().filter_map(|alert| alert.strip_prefix("VRRP Instance "));
+        let own = output.iter().filter_map(|alert| alert.strip_prefix("VRRP Instance "));
         own.filter_map(|alert| alert.strip_prefix(name)).map(str::to_owned).collect::<Vec<_>>()
     };
     let (backup, master) = (" - Entering BACKUP state", " - Entering MASTER state");
     assert_eq!(of("A"), [backup, master, " - Stopping"]);
     // Removed without notify_deleted: Keepalived calls that a fault.
     assert_eq!(of("B"), [backup, master, " - Entering FAULT state"]);
-    assert_eq!(told.len(), 6, "{told:?}");
+    assert_eq!(output.len(), 6, "{output:?}");
 }

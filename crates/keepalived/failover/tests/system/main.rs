@@ -32,7 +32,7 @@ const ROLE: &str = "STANDFAST_TEST_ROLE";
 
 fn main() -> ExitCode {
     if let Some(directory) = std::env::var_os(ROLE) {
-        return be_the_role(Path::new(&directory));
+        return run_role(Path::new(&directory));
     }
     let mut arguments = Arguments::from_args();
     // The tests wait most of the time. Each moves its thread into a new namespace.
@@ -41,59 +41,89 @@ fn main() -> ExitCode {
         testkit::enter_network_namespace();
     }
     let tests: [(&str, fn()); _] = [
-        ("it_becomes_master_and_stops", it_becomes_master_and_stops),
-        ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
-        ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
-        ("what_trackers_had_said_survives", what_trackers_had_said_survives),
-        ("a_unicast_source_that_came_late_is_no_stranger", a_late_unicast_source),
-        ("a_master_keeps_a_source_that_is_set_again", a_source_that_is_set_again),
-        ("a_router_with_many_peers_goes_on", a_router_with_many_peers),
-        ("a_reload_touches_what_changed_only", a_reload_touches_what_changed_only),
-        ("what_is_renamed_keeps_its_state", what_is_renamed_keeps_its_state),
+        ("role_becomes_master_and_stops", role_becomes_master_and_stops),
+        ("killed_role_resumes_as_master", killed_role_resumes_as_master),
+        ("initial_failure_is_notified_only_as_fault", initial_failure_is_notified_only_as_fault),
+        ("tracker_states_survive_a_crash", tracker_states_survive_a_crash),
+        ("late_unicast_source_survives_a_crash", late_unicast_source_survives_a_crash),
+        ("master_keeps_a_source_that_is_added_again", master_keeps_a_source_that_is_added_again),
+        ("router_with_many_peers_survives_a_crash", router_with_many_peers_survives_a_crash),
+        ("reload_touches_only_changed_objects", reload_touches_only_changed_objects),
+        ("renamed_trackers_keep_their_state", renamed_trackers_keep_their_state),
         ("a_reload_applies_noprefixroute", a_reload_applies_noprefixroute),
-        ("a_new_script_is_not_taken_for_another", reload::a_new_script_is_not_taken_for_another),
-        ("a_session_for_checkers_is_no_fault", reload::a_session_for_checkers_is_no_fault),
-        ("a_script_follows_its_predecessor", reload::a_script_follows_its_predecessor),
+        (
+            "new_script_does_not_inherit_an_unrelated_state",
+            reload::new_script_does_not_inherit_an_unrelated_state,
+        ),
+        ("session_for_checkers_causes_no_fault", reload::session_for_checkers_causes_no_fault),
+        (
+            "script_inherits_the_state_of_the_one_it_replaces",
+            reload::script_inherits_the_state_of_the_one_it_replaces,
+        ),
         ("a_renamed_script_may_get_more_time", reload::a_renamed_script_may_get_more_time),
-        ("a_redefined_tracker_is_no_fault", reload::a_redefined_tracker_is_no_fault),
-        ("an_address_that_is_set_anew_is_told", reload::an_address_that_is_set_anew_is_told),
+        ("redefined_tracker_causes_no_fault", reload::redefined_tracker_causes_no_fault),
+        (
+            "readded_address_repeats_the_master_notification",
+            reload::readded_address_repeats_the_master_notification,
+        ),
         ("states_are_repeated_after_a_crash", reload::states_are_repeated_after_a_crash),
-        ("a_vmac_is_back_with_the_name_below", reload::a_vmac_is_back_with_the_name_below),
-        ("what_is_no_configuration_is_refused", what_is_no_configuration_is_refused),
-        ("an_address_that_is_removed_comes_back", an_address_that_is_removed_comes_back),
-        ("without_a_supervisor_it_gives_up", without_a_supervisor_it_gives_up),
-        ("released_things_are_gone", released_things_are_gone),
+        (
+            "vmac_recovers_when_its_parent_regains_its_name",
+            reload::vmac_recovers_when_its_parent_regains_its_name,
+        ),
+        ("damaged_configuration_is_refused", damaged_configuration_is_refused),
+        ("removed_address_is_restored", removed_address_is_restored),
+        ("role_resigns_when_the_supervisor_exits", role_resigns_when_the_supervisor_exits),
+        ("release_removes_addresses_and_rules", release_removes_addresses_and_rules),
         ("a_static_address_is_a_source", a_static_address_is_a_source),
-        ("alerts_are_mailed_to_the_last", mail::alerts_are_mailed_to_the_last),
-        ("what_stood_before_is_there_after", kernel::what_stood_before_is_there_after),
-        ("a_first_address_is_a_leftover_too", kernel::a_first_address_is_a_leftover_too),
-        ("ipv6_gets_its_address_back", kernel::ipv6_that_was_off_gets_its_address_back),
+        ("alerts_are_mailed_until_the_stop", mail::alerts_are_mailed_until_the_stop),
+        ("preexisting_objects_survive", kernel::preexisting_objects_survive),
+        (
+            "primary_virtual_address_is_removed_as_a_leftover",
+            kernel::primary_virtual_address_is_removed_as_a_leftover,
+        ),
+        ("address_is_restored_when_ipv6_returns", kernel::address_is_restored_when_ipv6_returns),
         ("a_virtual_mac_keeps_ipv6", kernel::a_virtual_mac_keeps_ipv6),
-        ("lost_events_leave_no_deaf_socket", kernel::overrun::no_deaf_socket),
+        (
+            "groups_are_rejoined_after_lost_events",
+            kernel::overrun::groups_are_rejoined_after_lost_events,
+        ),
         ("settings_outlast_a_shortage", kernel::overrun::settings_outlast_a_shortage),
         ("an_owner_in_fault_keeps_no_leftovers", kernel::an_owner_in_fault_keeps_no_leftovers),
         ("a_virtual_mac_finds_its_neighbours", kernel::a_virtual_mac_finds_its_neighbours),
-        ("settings_are_made_in_a_container", kernel::settings_are_made_in_a_container),
-        ("a_virtual_mac_needs_no_ipv6_below", kernel::a_virtual_mac_needs_no_ipv6_below),
+        ("settings_are_applied_in_a_container", kernel::settings_are_applied_in_a_container),
+        (
+            "virtual_mac_needs_no_ipv6_on_its_parent",
+            kernel::virtual_mac_needs_no_ipv6_on_its_parent,
+        ),
         ("a_virtual_mac_of_ipv4_ignores_routers", kernel::a_virtual_mac_of_ipv4_ignores_routers),
-        ("a_virtual_mac_is_in_the_group_below", kernel::a_virtual_mac_is_in_the_group_below),
-        ("a_virtual_mac_lets_its_successor_speak", kernel::a_virtual_mac_lets_its_successor_speak),
-        ("exclusive_addresses_go_at_once", kernel::exclusive_addresses_go_at_once),
+        (
+            "virtual_mac_inherits_the_group_of_its_parent",
+            kernel::virtual_mac_inherits_the_group_of_its_parent,
+        ),
+        ("resigning_vmac_ignores_gratuitous_arp", kernel::resigning_vmac_ignores_gratuitous_arp),
+        (
+            "exclusive_addresses_are_removed_immediately",
+            kernel::exclusive_addresses_are_removed_immediately,
+        ),
         ("virtual_macs_are_silent_at_a_stop", kernel::virtual_macs_are_silent_at_a_stop),
         ("a_virtual_mac_that_stays_is_silent", kernel::a_virtual_mac_that_stays_is_silent),
         ("virtual_macs_are_silent_at_a_reload", kernel::virtual_macs_are_silent_at_a_reload),
-        ("a_vip_is_on_no_foreign_interface", kernel::a_vip_is_on_no_foreign_interface),
+        (
+            "vip_is_not_added_to_a_foreign_interface",
+            kernel::vip_is_not_added_to_a_foreign_interface,
+        ),
         ("routes_return_with_the_only_address", kernel::routes_return_with_the_only_address),
         ("routes_are_watched_once_there_is_one", kernel::routes_are_watched_once_there_is_one),
-        ("a_flushed_packet_filter_is_put_back", kernel::a_flushed_packet_filter_is_put_back),
-        ("no_accept_holds_for_a_master_alone", kernel::no_accept_holds_for_a_master_alone),
-        ("adverts_are_heard_after_a_small_mtu", kernel::adverts_are_heard_after_a_small_mtu),
+        ("flushed_firewall_is_restored", kernel::flushed_firewall_is_restored),
+        ("no_accept_applies_only_to_a_master", kernel::no_accept_applies_only_to_a_master),
+        ("adverts_are_received_after_a_small_mtu", kernel::adverts_are_received_after_a_small_mtu),
         ("a_half_applied_reload_leaves_nothing", kernel::a_half_applied_reload_leaves_nothing),
-        ("a_half_made_vmac_is_made_anew", kernel::a_half_made_vmac_is_made_anew),
-        ("it_does_not_go_on_without_trackers", kernel::without_threads),
+        ("incomplete_vmac_is_recreated", kernel::incomplete_vmac_is_recreated),
+        ("role_exits_without_tracker_threads", kernel::role_exits_without_tracker_threads),
         ("a_new_mac_is_announced", kernel::a_new_mac_is_announced),
-        ("a_new_mac_below_a_vmac_is_announced", kernel::a_new_mac_below_a_vmac_is_announced),
-        ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
+        ("new_mac_of_a_vmac_parent_is_announced", kernel::new_mac_of_a_vmac_parent_is_announced),
+        ("routes_of_scripts_are_restored", kernel::routes_of_scripts_are_restored),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
         ("notify_master_waits_for_no_script", kernel::notify_master_waits_for_no_script),
         ("a_dead_session_counts_once_tracked", kernel::a_dead_session_counts_once_tracked),
@@ -105,7 +135,7 @@ fn main() -> ExitCode {
         .map(|(name, test)| {
             Trial::test(name, move || {
                 unshare(CloneFlags::CLONE_NEWNET).map_err(|error| error.to_string())?;
-                cable();
+                create_veth();
                 test();
                 Ok(())
             })
@@ -115,7 +145,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs the role in the child process. The channel is its standard input.
-fn be_the_role(directory: &Path) -> ExitCode {
+fn run_role(directory: &Path) -> ExitCode {
     let launch: Launch =
         serde_json::from_reader(File::open(directory.join("launch")).unwrap()).unwrap();
     let store = OpenOptions::new().read(true).write(true).open(directory.join("store")).unwrap();
@@ -132,12 +162,13 @@ fn be_the_role(directory: &Path) -> ExitCode {
 }
 
 fn ip(arguments: &str) {
-    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
+    let status =
+        Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
     assert!(status.success(), "ip {arguments}");
 }
 
 /// Creates a veth pair: `near` is the role's interface, and `far` receives what it sends.
-fn cable() {
+fn create_veth() {
     ip("link set lo up");
     ip("link add near type veth peer name far");
     ip("address add 198.51.100.1/24 dev near");
@@ -157,7 +188,7 @@ fn cable() {
 }
 
 /// A configuration as the supervisor passes it on.
-fn passed(text: &str) -> Vec<u8> {
+fn encoded(text: &str) -> Vec<u8> {
     let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
     let mut model = lower(&loaded.tree, &BuiltinNames).model;
     notify::outside::Queries::of(&model).answers(|found| model.outside = found.clone());
@@ -177,7 +208,7 @@ struct Node {
     directory: tempfile::TempDir,
     role: Child,
     channel: Option<Channel>,
-    news: Monitor,
+    monitor: Monitor,
     kernel: Netlink,
     removed: Vec<IpAddr>,
 }
@@ -187,13 +218,13 @@ impl Node {
         Self::start_as(text, Launch::default())
     }
 
-    fn start_as(text: &str, how: Launch) -> Self {
+    fn start_as(text: &str, settings: Launch) -> Self {
         let directory = tempfile::tempdir().unwrap();
         File::create(directory.path().join("store")).unwrap();
-        let news = Monitor::open().unwrap();
-        let (role, channel) = launch_as(directory.path(), text, how);
+        let monitor = Monitor::open().unwrap();
+        let (role, channel) = launch_as(directory.path(), text, settings);
         let kernel = Netlink::open().unwrap();
-        Self { directory, role, channel: Some(channel), news, kernel, removed: Vec::new() }
+        Self { directory, role, channel: Some(channel), monitor, kernel, removed: Vec::new() }
     }
 
     /// Kills the role and starts it again with the same store.
@@ -206,12 +237,12 @@ impl Node {
         };
     }
 
-    fn order(&self, order: &ToRole, descriptors: &[BorrowedFd<'_>]) {
-        let bytes = serde_json::to_vec(order).unwrap();
+    fn send(&self, send: &ToRole, descriptors: &[BorrowedFd<'_>]) {
+        let bytes = serde_json::to_vec(send).unwrap();
         self.channel.as_ref().unwrap().send(&bytes, descriptors).unwrap();
     }
 
-    fn await_word(&self, wanted: &FromRole) {
+    fn await_message(&self, wanted: &FromRole) {
         let channel = self.channel.as_ref().unwrap();
         let deadline = Instant::now() + WAIT_LIMIT;
         loop {
@@ -232,16 +263,16 @@ impl Node {
         self.kernel.addresses().unwrap().iter().any(|a| a.ip == ip)
     }
 
-    fn await_address(&mut self, address: &str, there: bool) {
-        self.await_that(|node| node.has(address) == there);
+    fn await_address(&mut self, address: &str, present: bool) {
+        self.await_until(|node| node.has(address) == present);
     }
 
     /// Waits until the condition holds, and checks it after each netlink event.
-    fn await_that(&mut self, mut so: impl FnMut(&mut Self) -> bool) {
+    fn await_until(&mut self, mut condition: impl FnMut(&mut Self) -> bool) {
         let deadline = Instant::now() + WAIT_LIMIT;
-        while !so(self) {
-            wait(self.news.as_fd(), deadline);
-            self.hear();
+        while !condition(self) {
+            wait(self.monitor.as_fd(), deadline);
+            self.poll();
         }
     }
 
@@ -251,8 +282,8 @@ impl Node {
     }
 
     /// Reads the pending netlink events.
-    fn hear(&mut self) {
-        for event in self.news.by_ref() {
+    fn poll(&mut self) {
+        for event in self.monitor.by_ref() {
             if let MonitorEvent::AddressRemoved(address) = event {
                 self.removed.push(address.ip);
             }
@@ -260,11 +291,11 @@ impl Node {
     }
 
     fn was_removed(&mut self, address: &str) -> bool {
-        self.hear();
+        self.poll();
         self.removed.contains(&address.parse().unwrap())
     }
 
-    fn await_end(&mut self) {
+    fn await_exit(&mut self) {
         // The channel closes when the role exits.
         let channel = self.channel.take().unwrap();
         let deadline = Instant::now() + WAIT_LIMIT;
@@ -286,14 +317,14 @@ fn launch(directory: &Path, text: &str, restarts: u32, release: bool) -> (Child,
     launch_as(directory, text, Launch { restarts, release, ..Launch::default() })
 }
 
-fn launch_as(directory: &Path, text: &str, how: Launch) -> (Child, Channel) {
+fn launch_as(directory: &Path, text: &str, settings: Launch) -> (Child, Channel) {
     let launch = Launch {
         generation: 1,
-        options: Options { dump_dir: PathBuf::from(directory), ..how.options },
+        options: Options { dump_dir: PathBuf::from(directory), ..settings.options },
         config_file: "keepalived.conf".into(),
-        ..how
+        ..settings
     };
-    std::fs::write(directory.join("configuration"), passed(text)).unwrap();
+    std::fs::write(directory.join("configuration"), encoded(text)).unwrap();
     serde_json::to_writer(File::create(directory.join("launch")).unwrap(), &launch).unwrap();
     let (ours, theirs) = Channel::pair().unwrap();
     let role = Command::new(std::env::current_exe().unwrap())
@@ -313,14 +344,14 @@ fn wait(fd: BorrowedFd<'_>, deadline: Instant) {
 }
 
 /// Receives the adverts at the far end.
-struct Ear {
+struct Listener {
     receiver: Receiver,
     batch: RecvBatch,
     /// VRID and priority of each advert.
-    heard: Vec<(u8, u8)>,
+    received: Vec<(u8, u8)>,
 }
 
-impl Ear {
+impl Listener {
     fn new() -> Self {
         let ifindex = nix::net::if_::if_nametoindex("far").unwrap();
         let receiver = Receiver::open(&ReceiverConfig {
@@ -331,70 +362,70 @@ impl Ear {
         })
         .unwrap();
         receiver.join([224, 0, 0, 18].into(), ifindex).unwrap();
-        Self { receiver, batch: RecvBatch::default(), heard: Vec::new() }
+        Self { receiver, batch: RecvBatch::default(), received: Vec::new() }
     }
 
-    fn hear(&mut self) {
+    fn poll(&mut self) {
         while self.receiver.receive(&mut self.batch).unwrap() > 0 {
             for packet in self.batch.iter() {
                 // After the IPv4 header: version and type, VRID, priority.
-                self.heard.push((packet.bytes[21], packet.bytes[22]));
+                self.received.push((packet.bytes[21], packet.bytes[22]));
             }
         }
     }
 
     fn await_advert(&mut self, count: usize) {
         let deadline = Instant::now() + WAIT_LIMIT;
-        self.hear();
-        while self.heard.len() < count {
+        self.poll();
+        while self.received.len() < count {
             wait(self.receiver.as_fd(), deadline);
-            self.hear();
+            self.poll();
         }
     }
 
     fn resignations(&mut self) -> usize {
-        self.hear();
-        self.heard.iter().filter(|(_, priority)| *priority == 0).count()
+        self.poll();
+        self.received.iter().filter(|(_, priority)| *priority == 0).count()
     }
 }
 
-fn it_becomes_master_and_stops() {
-    let mut ear = Ear::new();
+fn role_becomes_master_and_stops() {
+    let mut listener = Listener::new();
     let mut node = Node::start(&instance("A", 51, "198.51.100.100/24"));
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     node.await_address("198.51.100.100", true);
-    ear.await_advert(2);
-    assert_eq!(ear.heard[0], (51, 200));
-    assert_eq!(ear.resignations(), 0);
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    listener.await_advert(2);
+    assert_eq!(listener.received[0], (51, 200));
+    assert_eq!(listener.resignations(), 0);
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     assert!(!node.has("198.51.100.100"));
     assert!(node.has("198.51.100.1"));
-    assert_eq!(ear.resignations(), 1);
+    assert_eq!(listener.resignations(), 1);
 }
 
-fn a_killed_role_goes_on_as_master() {
+fn killed_role_resumes_as_master() {
     let text = instance("A", 51, "198.51.100.100/24");
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
-    ear.await_advert(2);
+    listener.await_advert(2);
     for _ in 0..3 {
         node.crash(&text);
-        let heard = ear.heard.len();
-        node.await_word(&FromRole::Ready);
+        let received = listener.received.len();
+        node.await_message(&FromRole::Ready);
         // The advert must be sent before the role is ready, not after a master-down time.
-        ear.hear();
-        assert!(ear.heard.len() > heard);
-        ear.await_advert(heard + 3);
+        listener.poll();
+        assert!(listener.received.len() > received);
+        listener.await_advert(received + 3);
     }
     assert!(!node.was_removed("198.51.100.100"));
     assert!(node.has("198.51.100.100"));
-    assert_eq!(ear.resignations(), 0);
+    assert_eq!(listener.resignations(), 0);
 }
 
 /// As in Keepalived 2.2.7, a missing process or a failing file is notified only as FAULT.
-fn fault_alone() {
+fn initial_failure_is_notified_only_as_fault() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("file"), "5\n").unwrap();
@@ -411,29 +442,29 @@ fn fault_alone() {
          vrrp_script it {{\n script /bin/true\n init_fail\n}}\n{}{}{}",
         path("fifo"),
         path("file"),
-        tracking("file", 51),
-        tracking("process", 52),
+        tracking("51", 51),
+        tracking("52", 52),
         // It has not failed: `notify_fault` might stop what it checks.
-        tracking("script", 53),
+        tracking("53", 53),
     );
     let _node = Node::start(&text);
     let deadline = Instant::now() + WAIT_LIMIT;
-    let mut told = String::new();
-    while told.lines().count() < 4 {
+    let mut output = String::new();
+    while output.lines().count() < 4 {
         wait(fifo.as_fd(), deadline);
         let mut bytes = [0; 4096];
         let length = std::io::Read::read(&mut &fifo, &mut bytes).unwrap();
-        told += std::str::from_utf8(&bytes[..length]).unwrap();
+        output += std::str::from_utf8(&bytes[..length]).unwrap();
     }
-    let mut told: Vec<_> = told.lines().collect();
-    told.sort_unstable();
+    let mut output: Vec<_> = output.lines().collect();
+    output.sort_unstable();
     let expected =
         [("file", "FAULT"), ("process", "FAULT"), ("script", "BACKUP"), ("script", "MASTER")];
-    assert_eq!(told, expected.map(|(name, state)| format!("INSTANCE \"{name}\" {state} 200")));
+    assert_eq!(output, expected.map(|(name, state)| format!("INSTANCE \"{name}\" {state} 200")));
 }
 
 /// Neither a script with `init_fail` nor a file that an operator has written is reset by a restart.
-fn what_trackers_had_said_survives() {
+fn tracker_states_survive_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let (runs, file) = (path("runs"), path("file"));
@@ -447,7 +478,7 @@ fn what_trackers_had_said_survives() {
         tracking("file", 52, "198.51.100.101/24"),
     );
     let ran = || std::fs::read(&runs).map_or(0, |lines| lines.len());
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
     node.await_address("198.51.100.101", true);
@@ -455,11 +486,11 @@ fn what_trackers_had_said_survives() {
     node.await_address("198.51.100.101", false);
     node.crash(&text);
     let before = ran();
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     // By the script's first run, the new process has set up all trackers.
     while ran() == before {
-        let heard = ear.heard.len();
-        ear.await_advert(heard + 1);
+        let received = listener.received.len();
+        listener.await_advert(received + 1);
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "-300\n");
     assert!(!node.was_removed("198.51.100.100"));
@@ -472,28 +503,28 @@ fn unicast(peers: u8) -> String {
     instance("A", 51, "203.0.113.100/24").replacen("{\n", &peers, 1)
 }
 
-fn goes_on(text: &str, node: &mut Node) {
+fn assert_survives_crash(text: &str, node: &mut Node) {
     node.await_address("203.0.113.100", true);
     node.crash(text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     assert!(!node.was_removed("203.0.113.100"));
     assert!(node.has("203.0.113.100"));
 }
 
-fn a_late_unicast_source() {
+fn late_unicast_source_survives_a_crash() {
     ip("link set near address 02:00:00:00:00:01");
     ip("address delete 198.51.100.1/24 dev near");
     let text = unicast(1);
     let mut node = Node::start(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     assert!(!node.has("203.0.113.100"));
     ip("address add 198.51.100.1/24 dev near");
     kernel::await_announcement("198.51.100.1", "02:00:00:00:00:01");
-    goes_on(&text, &mut node);
+    assert_survives_crash(&text, &mut node);
 }
 
 /// Network managers remove addresses and add them again.
-fn a_source_that_is_set_again() {
+fn master_keeps_a_source_that_is_added_again() {
     let text = unicast(1)
         .replacen("{\n", "{\n unicast_src_ip 198.51.100.1\n", 1)
         .replace("203.0.113.100/24", "203.0.113.100/24\n203.0.113.101/24");
@@ -510,37 +541,37 @@ fn a_source_that_is_set_again() {
     node.await_address("203.0.113.100", false);
 }
 
-fn a_router_with_many_peers() {
+fn router_with_many_peers_survives_a_crash() {
     let text = unicast(90);
-    goes_on(&text, &mut Node::start(&text));
+    assert_survives_crash(&text, &mut Node::start(&text));
 }
 
-fn a_reload_touches_what_changed_only() {
-    let mut ear = Ear::new();
+fn reload_touches_only_changed_objects() {
+    let mut listener = Listener::new();
     let mut node = Node::start(&instance("A", 51, "198.51.100.100/24\n198.51.100.101/24"));
     node.await_address("198.51.100.101", true);
     let next = instance("Renamed", 51, "198.51.100.100/24\n198.51.100.102/24")
         + &instance("B", 52, "198.51.100.200/24");
-    let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 2 });
+    let file = sys::memfd::sealed("next", &encoded(&next)).unwrap();
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 2 });
     assert!(node.has("198.51.100.102"));
     assert!(!node.has("198.51.100.101"));
     node.await_address("198.51.100.200", true);
     assert!(!node.was_removed("198.51.100.100"));
-    assert_eq!(ear.resignations(), 0);
+    assert_eq!(listener.resignations(), 0);
     // One that is no longer configured resigns.
     let file =
-        sys::memfd::sealed("last", &passed(&instance("B", 52, "198.51.100.200/24"))).unwrap();
-    node.order(&ToRole::Reload { generation: 3 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 3 });
+        sys::memfd::sealed("last", &encoded(&instance("B", 52, "198.51.100.200/24"))).unwrap();
+    node.send(&ToRole::Reload { generation: 3 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 3 });
     node.await_address("198.51.100.100", false);
-    assert_eq!(ear.resignations(), 1);
+    assert_eq!(listener.resignations(), 1);
     assert!(!node.was_removed("198.51.100.200"));
 }
 
 /// No script may run: `notify_backup` might start a service on a node that is in FAULT.
-fn what_is_renamed_keeps_its_state() {
+fn renamed_trackers_keep_their_state() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("file"), "1\n").unwrap();
@@ -557,29 +588,29 @@ fn what_is_renamed_keeps_its_state() {
              vrrp_script {name} {{\n script /bin/false\n}}\n{}{}{}",
             path("fifo"),
             path("file"),
-            tracking("file", 51),
-            tracking("process", 52),
-            tracking("script", 53),
+            tracking("51", 51),
+            tracking("52", 52),
+            tracking("53", 53),
         )
     };
-    let told_until = |word: &str, count| {
+    let read_until = |word: &str, count| {
         let deadline = Instant::now() + WAIT_LIMIT;
-        let mut told = String::new();
-        while told.matches(word).count() < count {
+        let mut output = String::new();
+        while output.matches(word).count() < count {
             wait(fifo.as_fd(), deadline);
             let mut bytes = [0; 4096];
             let length = std::io::Read::read(&mut &fifo, &mut bytes).unwrap();
-            told += std::str::from_utf8(&bytes[..length]).unwrap();
+            output += std::str::from_utf8(&bytes[..length]).unwrap();
         }
-        told
+        output
     };
     let node = Node::start(&text("old"));
-    told_until("FAULT", 3);
+    read_until("FAULT", 3);
     let next = text("new") + &instance("last", 54, "198.51.100.101/24");
-    let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
-    let told = told_until("\"last\" MASTER", 1);
-    assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
+    let file = sys::memfd::sealed("next", &encoded(&next)).unwrap();
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    let output = read_until("\"last\" MASTER", 1);
+    assert!(output.lines().all(|line| line.contains("\"last\"")), "{output}");
 }
 
 /// The kernel accepts other flags for an IPv4 address that exists, and ignores them.
@@ -588,53 +619,53 @@ fn a_reload_applies_noprefixroute() {
     let mut node = Node::start(&text("noprefixroute"));
     node.await_address("203.0.113.100", true);
     for (generation, flag) in [(2, ""), (3, "noprefixroute")] {
-        let file = sys::memfd::sealed("next", &passed(&text(flag))).unwrap();
-        node.order(&ToRole::Reload { generation }, &[file.as_fd()]);
-        node.await_word(&FromRole::Reloaded { generation });
+        let file = sys::memfd::sealed("next", &encoded(&text(flag))).unwrap();
+        node.send(&ToRole::Reload { generation }, &[file.as_fd()]);
+        node.await_message(&FromRole::Reloaded { generation });
         assert!(node.has("203.0.113.100"));
         assert_eq!(node.has_route("203.0.113.0/24"), flag.is_empty());
     }
 }
 
-fn what_is_no_configuration_is_refused() {
+fn damaged_configuration_is_refused() {
     let text = instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
-    let whole = passed(&text);
+    let whole = encoded(&text);
     let damaged = &whole[..whole.len() - 1];
     let file = sys::memfd::sealed("damaged", damaged).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
     let reason = keepalived_conf::passing::decode(damaged).unwrap_err().to_string();
-    node.await_word(&FromRole::ReloadFailed { generation: 2, reason });
+    node.await_message(&FromRole::ReloadFailed { generation: 2, reason });
     assert!(!node.was_removed("198.51.100.100"));
     let file = sys::memfd::sealed("whole", &whole).unwrap();
-    node.order(&ToRole::Reload { generation: 3 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 3 });
+    node.send(&ToRole::Reload { generation: 3 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 3 });
     assert!(!node.was_removed("198.51.100.100"));
 }
 
-fn an_address_that_is_removed_comes_back() {
+fn removed_address_is_restored() {
     let mut node = Node::start(&instance("A", 51, "198.51.100.100/24"));
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     node.await_address("198.51.100.100", true);
     for _ in 0..3 {
         ip("address delete 198.51.100.100/24 dev near");
         node.await_address("198.51.100.100", true);
     }
-    assert_eq!(ear.resignations(), 0);
+    assert_eq!(listener.resignations(), 0);
 }
 
-fn without_a_supervisor_it_gives_up() {
-    let mut ear = Ear::new();
+fn role_resigns_when_the_supervisor_exits() {
+    let mut listener = Listener::new();
     let mut node = Node::start(&instance("A", 51, "198.51.100.100/24"));
     node.await_address("198.51.100.100", true);
     drop(node.channel.take());
     node.await_address("198.51.100.100", false);
     assert!(node.role.wait().unwrap().success());
-    assert_eq!(ear.resignations(), 1);
+    assert_eq!(listener.resignations(), 1);
 }
 
-fn released_things_are_gone() {
+fn release_removes_addresses_and_rules() {
     let text = instance(
         "A",
         51,
@@ -659,19 +690,19 @@ fn a_static_address_is_a_source() {
     ip("address flush dev near");
     let text = "static_ipaddress {\n 203.0.113.1/24 dev near\n}\n".to_owned()
         + &instance("A", 51, "203.0.113.100/24");
-    let mut ear = Ear::new();
+    let mut listener = Listener::new();
     let mut node = Node::start(&text);
     node.await_address("203.0.113.100", true);
-    ear.await_advert(1);
-    let file = sys::memfd::sealed("next", &passed(&text.replace("113.1/", "113.2/"))).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
-    node.await_word(&FromRole::Reloaded { generation: 2 });
+    listener.await_advert(1);
+    let file = sys::memfd::sealed("next", &encoded(&text.replace("113.1/", "113.2/"))).unwrap();
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    node.await_message(&FromRole::Reloaded { generation: 2 });
     assert!(!node.was_removed("203.0.113.2"), "it was removed with the primary address");
-    node.await_that(|node| {
+    node.await_until(|node| {
         let ours = node.kernel.addresses().unwrap().into_iter().filter(netlink::Address::is_ours);
         ours.map(|it| it.ip.to_string()).eq(["203.0.113.2", "203.0.113.100"])
     });
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     assert!(!node.has("203.0.113.1") && !node.has("203.0.113.2"));
 }

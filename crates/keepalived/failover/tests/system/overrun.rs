@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use crate::{Node, WAIT_LIMIT, instance, ip};
 
 /// An interface returns with its index, but without its groups. A node without them becomes a second MASTER.
-pub(crate) fn no_deaf_socket() {
+pub(crate) fn groups_are_rejoined_after_lost_events() {
     let groups = ["224.0.0.18", "ff02::12"].map(|it| (50, it.parse::<IpAddr>().unwrap()));
     let await_groups = || {
         let deadline = Instant::now() + WAIT_LIMIT;
@@ -21,11 +21,11 @@ pub(crate) fn no_deaf_socket() {
             std::thread::sleep(Duration::from_millis(5));
         }
     };
-    let make_anew = || {
+    let recreate = || {
         ip("link del near");
         ip("link add near index 50 up type veth peer name far");
     };
-    make_anew();
+    recreate();
     let node =
         Node::start(&(instance("A", 51, "198.51.100.100") + &instance("B", 52, "2001:db8::7")));
     await_groups();
@@ -35,7 +35,7 @@ pub(crate) fn no_deaf_socket() {
     for level in ["1", "0"].repeat(30_000) {
         sys::sysctl::write("net/ipv4/conf/far/rp_filter", level).unwrap();
     }
-    make_anew();
+    recreate();
     kill(role, Signal::SIGCONT).unwrap();
     await_groups();
 }
@@ -50,12 +50,12 @@ pub(crate) fn settings_outlast_a_shortage() {
     let limit = |option: &str| {
         assert!(Command::new("prlimit").arg(&role).arg(option).status().unwrap().success());
     };
-    let is_made = |link: &netlink::Link| {
+    let is_created = |link: &netlink::Link| {
         link.name == "vrrp.51" && link.flags.contains(netlink::LinkFlags::UP)
     };
     limit("--nofile=3:");
     ip("link del vrrp.51");
-    node.await_that(|node| node.kernel.links().unwrap().iter().any(is_made));
+    node.await_until(|node| node.kernel.links().unwrap().iter().any(is_created));
     limit("--nofile=1024:");
     let deadline = Instant::now() + WAIT_LIMIT;
     while sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap() != "1" {

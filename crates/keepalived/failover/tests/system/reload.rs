@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use control::supervisor::ToRole;
 
-use super::{Node, WAIT_LIMIT, instance, ip, passed, wait};
+use super::{Node, WAIT_LIMIT, encoded, instance, ip, wait};
 
 pub(crate) struct Fifo {
     file: File,
@@ -31,40 +31,40 @@ impl Fifo {
     }
 
     /// Reads until all these words have arrived.
-    pub(crate) fn told_until(&self, words: &[&str]) -> String {
+    pub(crate) fn read_until(&self, words: &[&str]) -> String {
         let deadline = Instant::now() + WAIT_LIMIT;
-        let mut told = String::new();
-        while !words.iter().all(|word| told.contains(word)) {
+        let mut output = String::new();
+        while !words.iter().all(|word| output.contains(word)) {
             wait(self.file.as_fd(), deadline);
             let mut bytes = [0; 4096];
-            let length = (&self.file).read(&mut bytes).expect(&told);
-            told += std::str::from_utf8(&bytes[..length]).unwrap();
+            let length = (&self.file).read(&mut bytes).expect(&output);
+            output += std::str::from_utf8(&bytes[..length]).unwrap();
         }
-        told
+        output
     }
 }
 
 pub(crate) fn reload(node: &Node, text: &str) {
-    let file = sys::memfd::sealed("next", &passed(text)).unwrap();
-    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    let file = sys::memfd::sealed("next", &encoded(text)).unwrap();
+    node.send(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
 }
 
 /// The session is down when a reload marks it as `checker`.
-pub(crate) fn a_session_for_checkers_is_no_fault() {
+pub(crate) fn session_for_checkers_causes_no_fault() {
     let fifo = Fifo::new();
     let router = instance("A", 51, "198.51.100.100/24\n }\n track_bfd {\n path");
-    let text = |whose: &str| {
-        let session = format!("bfd_instance path {{\n neighbor_ip 198.51.100.8\n {whose}\n}}\n");
+    let text = |consumer: &str| {
+        let session = format!("bfd_instance path {{\n neighbor_ip 198.51.100.8\n {consumer}\n}}\n");
         format!("{}{session}{router}", fifo.setting)
     };
     let node = Node::start(&text("vrrp"));
-    fifo.told_until(&["\"A\" FAULT"]);
+    fifo.read_until(&["\"A\" FAULT"]);
     reload(&node, &text("checker"));
-    fifo.told_until(&["\"A\" MASTER"]);
+    fifo.read_until(&["\"A\" MASTER"]);
 }
 
 /// A command's short timeout does not predict the result of a check with a longer one.
-pub(crate) fn a_new_script_is_not_taken_for_another() {
+pub(crate) fn new_script_does_not_inherit_an_unrelated_state() {
     let fifo = Fifo::new();
     let script = |name, timeout| {
         format!("vrrp_script {name} {{\n script \"/bin/sleep 60\"\n timeout {timeout}\n}}\n")
@@ -76,26 +76,27 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     let first = format!("{}{}{first}", fifo.setting, script("quick", 1));
     let master = instance("B", 52, "198.51.100.101/24");
     let node = Node::start(&format!("{first}{master}"));
-    fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER"]);
+    fifo.read_until(&["\"A\" FAULT", "\"B\" MASTER"]);
     let last = instance("last", 53, "198.51.100.102/24");
     let second = script("slow", 50) + &tracking(master, "slow") + &last;
     reload(&node, &format!("{first}{second}"));
-    let told = fifo.told_until(&["\"last\" MASTER"]);
-    assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
+    let output = fifo.read_until(&["\"last\" MASTER"]);
+    assert!(output.lines().all(|line| line.contains("\"last\"")), "{output}");
     // The same holds when it is renamed while the quick script is removed.
     let end = instance("end", 54, "198.51.100.103/24");
     reload(&node, &format!("{}{}{end}", fifo.setting, second.replace("slow", "patient")));
-    let told = fifo.told_until(&["\"end\" MASTER"]);
-    assert!(!told.contains("\"B\""), "{told}");
+    let output = fifo.read_until(&["\"end\" MASTER"]);
+    assert!(!output.contains("\"B\""), "{output}");
 }
 
 /// The command is the same for all. It has failed for A and C, and B has not run it yet.
-pub(crate) fn a_script_follows_its_predecessor() {
+pub(crate) fn script_inherits_the_state_of_the_one_it_replaces() {
     let fifo = Fifo::new();
     let text = |scripts: [(&str, &str); 3]| {
         let mut text = fifo.setting.replace('}', " vrrp_notify_priority_changes true\n}");
-        for (vrid, (who, (name, lines))) in (51..).zip(["A", "B", "C"].into_iter().zip(scripts)) {
-            let mut block = instance(who, vrid, &format!("198.51.100.{vrid}/24"));
+        for (vrid, (router, (name, lines))) in (51..).zip(["A", "B", "C"].into_iter().zip(scripts))
+        {
+            let mut block = instance(router, vrid, &format!("198.51.100.{vrid}/24"));
             if !name.is_empty() {
                 let script =
                     format!("vrrp_script {name} {{\n script \"/bin/sleep 60\"\n {lines}\n}}\n");
@@ -107,13 +108,16 @@ pub(crate) fn a_script_follows_its_predecessor() {
         text
     };
     let node = Node::start(&text([("a", "timeout 1"), ("", ""), ("c", "timeout 1\n weight -20")]));
-    fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER ", "\"C\" MASTER ", "180"]);
+    fifo.read_until(&["\"A\" FAULT", "\"B\" MASTER ", "\"C\" MASTER ", "180"]);
     // A loses its script, B gets its first one, and C's gets a new name and a longer timeout.
     let next = text([("", ""), ("b", "timeout 50"), ("d", "timeout 50\n weight -20")]);
     reload(&node, &(next + &instance("last", 54, "198.51.100.54/24")));
-    let told = fifo.told_until(&["\"last\" MASTER"]);
-    assert!(!told.contains("\"B\""), "{told}");
-    assert!(!told.lines().any(|line| line.contains("\"C\"") && line.ends_with("200")), "{told}");
+    let output = fifo.read_until(&["\"last\" MASTER"]);
+    assert!(!output.contains("\"B\""), "{output}");
+    assert!(
+        !output.lines().any(|line| line.contains("\"C\"") && line.ends_with("200")),
+        "{output}"
+    );
 }
 
 /// Its weight applies until it has a result of its own.
@@ -127,14 +131,17 @@ pub(crate) fn a_renamed_script_may_get_more_time() {
         format!("{setting}vrrp_script {name} {{\n {script}\n}}\n{instance}")
     };
     let node = Node::start(&text("old", 1));
-    fifo.told_until(&["\"A\" MASTER ", "180"]);
+    fifo.read_until(&["\"A\" MASTER ", "180"]);
     reload(&node, &(text("new", 50) + &instance("last", 52, "198.51.100.101/24")));
-    let told = fifo.told_until(&["\"last\" MASTER"]);
-    assert!(!told.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")), "{told}");
+    let output = fifo.read_until(&["\"last\" MASTER"]);
+    assert!(
+        !output.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")),
+        "{output}"
+    );
 }
 
 /// The results of the old definitions would cause a FAULT under the new ones.
-pub(crate) fn a_redefined_tracker_is_no_fault() {
+pub(crate) fn redefined_tracker_causes_no_fault() {
     let fifo = Fifo::new();
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("one"), "1").unwrap();
@@ -151,11 +158,11 @@ track_file it {{\n file {}\n}}\nvrrp_track_process it {{\n process no-such-one\n
         )
     };
     let node = Node::start(&text("/bin/false", "one", "quorum 1", -10));
-    fifo.told_until(&["\"A\" MASTER ", "170"]);
+    fifo.read_until(&["\"A\" MASTER ", "170"]);
     let next = text("/bin/sleep 60", "none", "quorum_max 0", 0);
     reload(&node, &(next + &instance("last", 52, "198.51.100.101/24")));
-    let told = fifo.told_until(&["\"last\" MASTER"]);
-    assert!(!told.contains("FAULT"), "{told}");
+    let output = fifo.read_until(&["\"last\" MASTER"]);
+    assert!(!output.contains("FAULT"), "{output}");
 }
 
 /// The reader that the next process starts knows no state.
@@ -164,34 +171,34 @@ pub(crate) fn states_are_repeated_after_a_crash() {
     let setting = fifo.setting.replace('}', " fifo_write_vrrp_states_on_reload\n}");
     let text = setting + &instance("A", 51, "203.0.113.9/24");
     let mut node = Node::start(&text);
-    fifo.told_until(&["MASTER"]);
+    fifo.read_until(&["MASTER"]);
     node.crash(&text);
-    fifo.told_until(&["\"A\" MASTER 200"]);
+    fifo.read_until(&["\"A\" MASTER 200"]);
 }
 
 /// The routes of `notify_master` have gone with the address.
-pub(crate) fn an_address_that_is_set_anew_is_told() {
+pub(crate) fn readded_address_repeats_the_master_notification() {
     let fifo = Fifo::new();
     let text = |flag| fifo.setting.clone() + &instance("A", 51, &format!("203.0.113.9/24 {flag}"));
     let node = Node::start(&text(""));
-    fifo.told_until(&["MASTER"]);
+    fifo.read_until(&["MASTER"]);
     reload(&node, &text("noprefixroute"));
-    assert_eq!(fifo.told_until(&["MASTER"]), "INSTANCE \"A\" MASTER 200\n");
+    assert_eq!(fifo.read_until(&["MASTER"]), "INSTANCE \"A\" MASTER 200\n");
 }
 
 /// The reload finds no VMAC on `near`, and the VMAC gets no event afterwards.
-pub(crate) fn a_vmac_is_back_with_the_name_below() {
+pub(crate) fn vmac_recovers_when_its_parent_regains_its_name() {
     let fifo = Fifo::new();
     let vips = "198.51.100.100/24\n }\n use_vmac\n track_script {";
     let text = fifo.setting.clone() + &instance("A", 51, vips);
     let node = Node::start(&text);
-    fifo.told_until(&["MASTER"]);
+    fifo.read_until(&["MASTER"]);
     rename("near", "away");
-    fifo.told_until(&["FAULT"]);
+    fifo.read_until(&["FAULT"]);
     reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
-    fifo.told_until(&["\"last\" FAULT"]);
+    fifo.read_until(&["\"last\" FAULT"]);
     rename("away", "near");
-    fifo.told_until(&["\"A\" MASTER"]);
+    fifo.read_until(&["\"A\" MASTER"]);
 }
 
 /// Renames an interface that is up. Linux before 6.2 must take it down for that.

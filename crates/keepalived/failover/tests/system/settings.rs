@@ -15,21 +15,21 @@ use crate::reload::{Fifo, reload};
 use crate::{Node, WAIT_LIMIT, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
-    ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
-    ("a_virtual_mac_that_cannot_have_ipv6_is_a_fault", refused_ipv6_is_a_fault),
-    ("a_virtual_mac_whose_parent_loses_ipv6_too_is_a_fault", ipv6_lost_below_is_a_fault),
-    ("a_virtual_mac_follows_the_ipv6_of_its_parent", ipv6_below_is_followed),
-    ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
-    ("who_cannot_listen_does_not_take_over", who_cannot_listen_does_not_take_over),
-    ("a_fault_whose_reason_has_changed_outlasts_a_crash", a_changed_fault_outlasts_a_crash),
-    ("a_cause_of_another_version_costs_no_address", unknown_cause_costs_no_address),
+    ("vmac_gets_ipv6_back", vmac_gets_ipv6_back),
+    ("refused_ipv6_is_a_fault", refused_ipv6_is_a_fault),
+    ("ipv6_lost_on_the_parent_causes_a_fault", ipv6_lost_on_the_parent_causes_a_fault),
+    ("vmac_follows_the_ipv6_state_of_its_parent", vmac_follows_the_ipv6_state_of_its_parent),
+    ("protodown_is_a_fault", protodown_is_a_fault),
+    ("router_without_a_socket_does_not_take_over", router_without_a_socket_does_not_take_over),
+    ("a_changed_fault_outlasts_a_crash", a_changed_fault_outlasts_a_crash),
+    ("unknown_saved_cause_loses_no_address", unknown_saved_cause_loses_no_address),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_tightened_filter_outlasts_a_stop", a_tightened_filter_outlasts_a_stop),
-    ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
-    ("a_backups_virtual_mac_takes_no_default_rp_filter", backup_takes_no_default),
-    ("a_backups_virtual_mac_keeps_no_loose_rp_filter", backup_keeps_no_loose_filter),
-    ("an_inherited_virtual_mac_keeps_no_rp_filter", inherited_vmac_keeps_no_filter),
-    ("lost_events_leave_no_rp_filter", lost_events_leave_no_filter),
+    ("others_keep_their_rp_filter", others_keep_their_rp_filter),
+    ("backup_vmac_ignores_a_new_default_rp_filter", backup_vmac_ignores_a_new_default_rp_filter),
+    ("backup_keeps_no_loose_filter", backup_keeps_no_loose_filter),
+    ("inherited_vmac_keeps_no_filter", inherited_vmac_keeps_no_filter),
+    ("lost_events_leave_no_filter", lost_events_leave_no_filter),
     ("another_daemon_keeps_its_arp_settings", another_daemon_keeps_its_arp_settings),
 ];
 
@@ -46,15 +46,15 @@ fn vmac_gets_ipv6_back() {
     let text = instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {");
     ip("address add fe80::1/64 dev near nodad");
     let mut backup = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
-    backup.await_word(&FromRole::Ready);
+    backup.await_message(&FromRole::Ready);
     switch_off();
     let deadline = Instant::now() + WAIT_LIMIT;
     while sys::sysctl::read("net/ipv6/conf/vrrp.51/disable_ipv6").unwrap() != "0" {
         assert!(Instant::now() < deadline, "IPv6 stays off");
         std::thread::sleep(Duration::from_millis(5));
     }
-    backup.order(&ToRole::Stop, &[]);
-    backup.await_end();
+    backup.send(&ToRole::Stop, &[]);
+    backup.await_exit();
     let mut master = Node::start(&text);
     master.await_address("fe80::7", true);
     switch_off();
@@ -62,7 +62,7 @@ fn vmac_gets_ipv6_back() {
 }
 
 /// The machine's routes are gone too. A MASTER would keep its addresses, but reach no client outside their subnet.
-fn ipv6_lost_below_is_a_fault() {
+fn ipv6_lost_on_the_parent_causes_a_fault() {
     let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
         + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
         + &instance("B", 52, "198.51.100.100/24");
@@ -72,7 +72,7 @@ fn ipv6_lost_below_is_a_fault() {
     disable_ipv6("all", "1");
     node.await_address("198.51.100.100", false);
     node.crash(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     let setting = sys::sysctl::read("net/ipv6/conf/vrrp.51/disable_ipv6").unwrap();
     assert_eq!(setting, "1", "a restart must not enable IPv6");
     disable_ipv6("near", "0");
@@ -81,27 +81,27 @@ fn ipv6_lost_below_is_a_fault() {
 }
 
 /// What matters is whether the parent loses routes now, not its state at the start.
-fn ipv6_below_is_followed() {
+fn vmac_follows_the_ipv6_state_of_its_parent() {
     let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
         + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
         + &instance("B", 52, "198.51.100.100/24\n }\n use_vmac\n track_script {");
     // The role checks IPv6 right after `rp_filter`, so the second reset shows that the first check has ended.
-    let await_look = |node: &mut Node| {
+    let await_check = |node: &mut Node| {
         let filter = "net/ipv4/conf/all/rp_filter";
         for _ in 0..2 {
             sys::sysctl::write(filter, "2").unwrap();
-            node.await_that(|_| sys::sysctl::read(filter).unwrap() == "0");
+            node.await_until(|_| sys::sysctl::read(filter).unwrap() == "0");
         }
     };
     let mut node = Node::start(&text);
     node.await_address("fe80::7", true);
     disable_ipv6("near", "1");
-    await_look(&mut node);
+    await_check(&mut node);
     disable_ipv6("all", "1");
     node.await_address("fe80::7", true);
     node.await_address("198.51.100.100", true);
     disable_ipv6("near", "0");
-    await_look(&mut node);
+    await_check(&mut node);
     disable_ipv6("all", "1");
     node.await_address("198.51.100.100", false);
 }
@@ -143,24 +143,24 @@ fn protodown_is_a_fault() {
 }
 
 /// It would be a second MASTER, and its announcements would draw the clients of the first.
-fn who_cannot_listen_does_not_take_over() {
+fn router_without_a_socket_does_not_take_over() {
     let memberships = "/proc/sys/net/ipv4/igmp_max_memberships";
     std::fs::write(memberships, "0").unwrap();
     let fifo = Fifo::new();
     let text = fifo.setting.clone() + &instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
-    let told = fifo.told_until(&["\"A\" FAULT"]);
-    assert!(!told.contains("MASTER") && !node.has("198.51.100.100"), "{told}");
+    let output = fifo.read_until(&["\"A\" FAULT"]);
+    assert!(!output.contains("MASTER") && !node.has("198.51.100.100"), "{output}");
     let text = text + &instance("last", 52, "198.51.100.101/24");
     reload(&node, &text);
-    let told = fifo.told_until(&["\"last\" FAULT"]);
-    assert!(!told.contains("\"A\""), "a reload must not end the fault: {told}");
-    node.await_word(&FromRole::Reloaded { generation: 2 });
+    let output = fifo.read_until(&["\"last\" FAULT"]);
+    assert!(!output.contains("\"A\""), "a reload must not end the fault: {output}");
+    node.await_message(&FromRole::Reloaded { generation: 2 });
     node.crash(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     reload(&node, &(text + &instance("later", 53, "198.51.100.102/24")));
-    let told = fifo.told_until(&["\"later\" FAULT"]);
-    assert!(!told.contains("\"A\""), "a restart must not end the fault: {told}");
+    let output = fifo.read_until(&["\"later\" FAULT"]);
+    assert!(!output.contains("\"A\""), "a restart must not end the fault: {output}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
 }
@@ -172,30 +172,30 @@ fn a_changed_fault_outlasts_a_crash() {
         + &instance("A", 51, "203.0.113.100/24").replace("near", "late")
         + &instance("B", 52, "198.51.100.100/24\n }\n track_interface {\n late");
     let mut node = Node::start(&text);
-    fifo.told_until(&["\"A\" FAULT", "\"B\" FAULT"]);
-    node.await_word(&FromRole::Ready);
+    fifo.read_until(&["\"A\" FAULT", "\"B\" FAULT"]);
+    node.await_message(&FromRole::Ready);
     std::fs::write("/proc/sys/net/ipv4/igmp_max_memberships", "0").unwrap();
     ip("link add late type veth peer name other");
     ip("address add 203.0.113.1/24 dev late");
     ip("link set other up");
     ip("link set late up");
-    let told = fifo.told_until(&["\"B\" MASTER"]);
-    assert!(!told.contains("\"A\""), "{told}");
+    let output = fifo.read_until(&["\"B\" MASTER"]);
+    assert!(!output.contains("\"A\""), "{output}");
     node.crash(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     reload(&node, &(text + &instance("last", 53, "198.51.100.101/24")));
-    let told = fifo.told_until(&["\"last\" FAULT"]);
-    assert!(!told.contains("\"A\""), "{told}");
+    let output = fifo.read_until(&["\"last\" FAULT"]);
+    assert!(!output.contains("\"A\""), "{output}");
 }
 
 /// A downgrade finds causes that it does not know.
-fn unknown_cause_costs_no_address() {
+fn unknown_saved_cause_loses_no_address() {
     let text = instance("A", 51, "198.51.100.100/24");
     let mut node = Node::start(&text);
     node.await_address("198.51.100.100", true);
     // The role saves its state before it responds.
     reload(&node, &text);
-    node.await_word(&FromRole::Reloaded { generation: 2 });
+    node.await_message(&FromRole::Reloaded { generation: 2 });
     node.role.kill().unwrap();
     node.role.wait().unwrap();
     let path = node.directory.path().join("store");
@@ -208,7 +208,7 @@ fn unknown_cause_costs_no_address() {
     }
     std::fs::write(path, store).unwrap();
     node.crash(&text);
-    node.await_word(&FromRole::Ready);
+    node.await_message(&FromRole::Ready);
     assert!(!node.was_removed("198.51.100.100"));
 }
 
@@ -224,9 +224,9 @@ fn a_loosened_filter_outlasts_a_stop() {
         let mut node = Node::start(&text);
         node.await_address("198.51.100.100", true);
         sys::sysctl::write(&key(loosened), "2").unwrap();
-        node.await_that(|_| level("all") == "0");
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
+        node.await_until(|_| level("all") == "0");
+        node.send(&ToRole::Stop, &[]);
+        node.await_exit();
         assert_eq!(["all", "near"].map(level), after, "{loosened}");
     }
 }
@@ -240,15 +240,15 @@ fn a_tightened_filter_outlasts_a_stop() {
     }
     let (mut node, _) = backup_with_vmac();
     sys::sysctl::write(&key("all"), "1").unwrap();
-    node.await_that(|_| level("all") == "0");
+    node.await_until(|_| level("all") == "0");
     // The role saves its state before it responds.
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
+    node.send(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_message(&FromRole::RefusalNoted);
     let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
     node.crash(&text.replace("advert_int 0.1", "advert_int 40"));
-    node.await_word(&FromRole::Ready);
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.await_message(&FromRole::Ready);
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     assert_eq!(["all", "default", "near"].map(level), ["1", "0", "0"]);
 }
 
@@ -265,7 +265,7 @@ fn others_keep_their_rp_filter() {
     assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "1", "2"]);
     // As `sysctl -p` does.
     sys::sysctl::swap(&key("all"), "1").unwrap();
-    node.await_that(|_| levels(["all", "default", "near", "far"]) == ["0", "1", "1", "2"]);
+    node.await_until(|_| levels(["all", "default", "near", "far"]) == ["0", "1", "1", "2"]);
     assert_eq!(sys::sysctl::read(&key("vrrp.51")).unwrap(), "0");
     // As `sysctl --system` does, if a later file overrides the distribution's.
     sys::sysctl::swap(&key("near"), "0").unwrap();
@@ -277,8 +277,8 @@ fn others_keep_their_rp_filter() {
         std::thread::sleep(Duration::from_millis(500));
         assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "0", "2"]);
     }
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
+    node.send(&ToRole::Stop, &[]);
+    node.await_exit();
     assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
 }
 
@@ -288,14 +288,14 @@ fn backup_with_vmac() -> (Node, impl Fn() -> Option<String>) {
     let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
     let of_vmac = |key: &str| sys::sysctl::read(&format!("net/ipv4/conf/vrrp.51/{key}")).ok();
     // The response is sent in a later turn than the settings are written.
-    node.await_that(|_| of_vmac("arp_ignore").is_some_and(|it| it == "1"));
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
+    node.await_until(|_| of_vmac("arp_ignore").is_some_and(|it| it == "1"));
+    node.send(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_message(&FromRole::RefusalNoted);
     (node, move || of_vmac("rp_filter"))
 }
 
 /// The kernel silently copies `default` to interfaces that never had an address. The BACKUP would miss adverts.
-fn backup_takes_no_default() {
+fn backup_vmac_ignores_a_new_default_rp_filter() {
     sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "0").unwrap();
     let (_node, level) = backup_with_vmac();
     sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "1").unwrap();
@@ -311,13 +311,13 @@ fn backup_keeps_no_loose_filter() {
     for name in ["vrrp.51", "all"] {
         let key = format!("net/ipv4/conf/{name}/rp_filter");
         sys::sysctl::swap(&key, "2").unwrap();
-        node.await_that(|_| sys::sysctl::read(&key).unwrap() == "0");
+        node.await_until(|_| sys::sysctl::read(&key).unwrap() == "0");
     }
     assert_eq!(sys::sysctl::read("net/ipv4/conf/near/rp_filter").unwrap(), "2");
 }
 
 /// Enables the filters while the role is stopped, and waits until they are reset after `then`.
-fn filters_are_lifted(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) {
+fn assert_filters_are_reset(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) {
     let (mut node, _) = backup_with_vmac();
     let keys = ["vrrp.51", "all"].map(|name| format!("net/ipv4/conf/{name}/rp_filter"));
     let role = Pid::from_raw(node.role.id().try_into().unwrap());
@@ -328,13 +328,13 @@ fn filters_are_lifted(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) 
         sys::sysctl::swap(key, "1").unwrap();
     }
     then(&mut node, role);
-    node.await_that(|_| keys.iter().all(|key| sys::sysctl::read(key).unwrap() == "0"));
+    node.await_until(|_| keys.iter().all(|key| sys::sysctl::read(key).unwrap() == "0"));
 }
 
 /// `sysctl --system` has run between two processes.
 fn inherited_vmac_keeps_no_filter() {
     let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
-    filters_are_lifted(|| (), |node, _| node.crash(&text.replace("int 0.1", "int 40")));
+    assert_filters_are_reset(|| (), |node, _| node.crash(&text.replace("int 0.1", "int 40")));
 }
 
 fn lost_events_leave_no_filter() {
@@ -343,7 +343,7 @@ fn lost_events_leave_no_filter() {
             sys::sysctl::write("net/ipv4/conf/far/rp_filter", level).unwrap();
         }
     };
-    filters_are_lifted(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
+    assert_filters_are_reset(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
 }
 
 /// Without them the parent would reply for the addresses on that daemon's VMAC. Other macvlans do not need them.
@@ -356,8 +356,8 @@ fn another_daemon_keeps_its_arp_settings() {
             sys::sysctl::write(key, "0").unwrap();
         }
         let (mut node, _) = backup_with_vmac();
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
+        node.send(&ToRole::Stop, &[]);
+        node.await_exit();
         assert_eq!(keys.each_ref().map(|key| sys::sysctl::read(key).unwrap()), [is_vmac; 2]);
     }
 }

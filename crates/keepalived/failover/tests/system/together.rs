@@ -21,7 +21,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
 ];
 
 /// Stops the role during `change`, so that it sees all changes in one turn.
-fn at_once(node: &Node, change: impl FnOnce()) {
+fn while_stopped(node: &Node, change: impl FnOnce()) {
     let role = Pid::from_raw(node.role.id().try_into().unwrap());
     kill(role, Signal::SIGSTOP).unwrap();
     waitpid(role, Some(WaitPidFlag::WUNTRACED)).unwrap();
@@ -39,8 +39,8 @@ fn await_carrier(name: &str) {
 }
 
 fn assert_fault_stays(fifo: &Fifo) {
-    let told = fifo.told_until(&["\"witness\" MASTER"]);
-    assert!(!told.contains("\"A\""), "{told}");
+    let output = fifo.read_until(&["\"witness\" MASTER"]);
+    assert!(!output.contains("\"A\""), "{output}");
 }
 
 fn links(delays: &str) {
@@ -54,8 +54,8 @@ fn links(delays: &str) {
         + &tracking("A", 51, "one\n two weight 0 reverse")
         + &tracking("witness", 52, "one\n two");
     let node = Node::start(&text);
-    fifo.told_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
-    at_once(&node, || {
+    fifo.read_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
+    while_stopped(&node, || {
         ip("link set one up");
         ip("link set two up");
         await_carrier("one");
@@ -73,8 +73,8 @@ fn sources_of_a_group() {
         + &instance("B", 52, "198.51.100.52/24")
         + &instance("witness", 53, "203.0.113.53/24").replace("near", "far");
     let node = Node::start(&text);
-    fifo.told_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
-    at_once(&node, || {
+    fifo.read_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
+    while_stopped(&node, || {
         ip("address del 198.51.100.1/24 dev near");
         ip("address add 203.0.113.1/24 dev far");
     });
@@ -101,7 +101,7 @@ fn files() {
         + &tracking("A", 51, "one weight 0\n two weight 0 reverse")
         + &tracking("witness", 52, "one weight 0\n two weight 0");
     let _node = Node::start(&text);
-    fifo.told_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
+    fifo.read_until(&["\"A\" FAULT", "\"witness\" FAULT"]);
     write("0\n");
     assert_fault_stays(&fifo);
 }
