@@ -1,14 +1,16 @@
 //! Sends adverts. A send failure makes a master invisible to its peers, so it is logged once, and again on
 //! recovery.
 
+pub(crate) mod sockets;
+
 use std::collections::HashSet;
 
 use netlink::Link;
 use vrrp::{RouterId, Transmit};
 
-use crate::ids::Ids;
+use crate::adverts::sockets::Sockets;
 use crate::kernel::KernelState;
-use crate::sockets::Sockets;
+use crate::plan::ids::Ids;
 
 /// The sockets, and the routers that cannot send.
 pub(crate) struct Adverts {

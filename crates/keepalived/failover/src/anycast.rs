@@ -25,12 +25,11 @@ use vrrp::{Track, TrackKind, TrackerState};
 
 use self::machine::{Change, Machine};
 pub(crate) use self::machine::{Halt, InstanceState, Settings};
-use crate::kernel::Owner;
+use crate::kernel::{Owner, text};
 use crate::plan::ObjectSet;
 use crate::report::ObjectKind;
 use crate::role::Role;
-use crate::text;
-use crate::trackers::Trackers;
+use crate::tracking::Trackers;
 
 /// Metric of the addresses on `sf-service`. Of two connected routes for one address FRR takes the one with the
 /// lower metric: that on `sf-announced`.

@@ -4,7 +4,7 @@
 //! | what | where |
 //! |---|---|
 //! | the mirror of the kernel's state | here |
-//! | the desired state of each owner, and its difference from the kernel | `holdings` |
+//! | the desired state of each owner, and its difference from the kernel | `desired` |
 //! | requests and responses | `sending` |
 //! | pending changes and their retries | `goals` |
 //! | restoring objects that other programs or the kernel remove | `repair` |
@@ -12,20 +12,21 @@
 //! | which address of a subnet is the first | `order` |
 //! | IPv6 addresses that failed duplicate address detection | `dad` |
 //! | which hops of a route can be used | `hops` |
-//! | comparing objects | `form` |
+//! | comparing objects | `object` |
 
 mod addresses;
 mod dad;
-mod form;
+mod desired;
 mod goals;
-mod holdings;
 mod hops;
+mod object;
 mod order;
 mod ownership;
 mod repair;
 mod sending;
 #[cfg(test)]
 mod tests;
+pub(crate) mod text;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
@@ -34,10 +35,10 @@ use netlink::{Kernel, KernelError, Link};
 use vrrp::{RouterId, Time};
 
 use self::addresses::Addresses;
-use self::form::Key;
+use self::desired::Slot;
 pub(crate) use self::goals::Goal;
 use self::goals::Goals;
-use self::holdings::Slot;
+use self::object::Key;
 use self::order::Subnet;
 use self::repair::Disrupted;
 pub(crate) use self::repair::{Budget, HopInterfaces};

@@ -1,5 +1,7 @@
 //! Builds the notifications about instances and groups for scripts, FIFOs and mail.
 
+pub(crate) mod mail;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -9,11 +11,11 @@ use notify::mail::{Mail, MailConfig};
 use vrrp::{Notify, NotifyKind, Now, RouterId};
 
 use crate::kernel::Owner;
-use crate::mail::Alerts;
+use crate::notifications::mail::Alerts;
+use crate::plan::routers::Routers;
+use crate::plan::scripts::Scripts;
 use crate::plan::{Machine, Plan};
 use crate::role::Role;
-use crate::routers::Routers;
-use crate::scripts::Scripts;
 
 /// So long after it has removed an address a network manager is taken to have finished.
 const SETTLED: Duration = Duration::from_secs(1);

@@ -1,5 +1,9 @@
 //! Converts the checked model to the settings of the engine, the worker and the kernel state.
 
+pub(crate) mod ids;
+pub(crate) mod routers;
+pub(crate) mod scripts;
+
 #[cfg(test)]
 mod tests;
 
@@ -8,17 +12,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use keepalived_conf::model::vrrp::OwnDevice;
-use keepalived_conf::model::{Address, Instance, Outside, Route, Rule, SyncGroup, Tracked, Tracks};
-use keepalived_conf::model::{BfdInstance, Model, Network};
+use keepalived_conf::model::{
+    Address, BfdInstance, Instance, Model, Network, Outside, Route, Rule, SyncGroup, Tracked,
+    Tracks,
+};
 use netlink::{Groups, Link};
 use notify::resolve::Resolver;
 use notify::settings::WorkerConfig;
 use vrrp::{Auth, Family, GroupConfig, Interface, RouterConfig, Track, TrackKind};
 
 use crate::anycast;
-use crate::ids::Ids;
-use crate::pacing::{Intervals, Lane};
-use crate::scripts::{Scripts, worker_config};
+use crate::garp::pacing::{Intervals, Lane};
+use crate::plan::ids::Ids;
+use crate::plan::scripts::{Scripts, worker_config};
 
 /// The settings of all parts of the role.
 #[derive(Debug, Default)]
@@ -184,7 +190,7 @@ pub(crate) fn plan(
     }
     plan.worker = worker_config(model, resolver, &mut plan.notices, &mut plan.unrunnable);
     if !model.vrrp.is_empty() {
-        plan.engine.needs = crate::fitness::needs(model, &plan, ids);
+        plan.engine.needs = crate::tracking::fitness::needs(model, &plan, ids);
     }
     plan.statics = ObjectSet::statics(model);
     let mut interfaces = InterfaceList::default();

@@ -7,10 +7,10 @@ use notify::resolve::Resolver;
 use notify::webhook::WebhookConfig;
 use vrrp::{Input, RouterId};
 
-use crate::announce::InterfaceAddress;
+use crate::garp::InterfaceAddress;
 use crate::kernel::{KernelState, Owner};
+use crate::plan::routers::Routers;
 use crate::role::Role;
-use crate::routers::Routers;
 use crate::{plan, vmac};
 
 impl Role {

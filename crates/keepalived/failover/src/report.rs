@@ -1,5 +1,9 @@
 //! Creates the role's status for clients from the engine's snapshot and the kernel state.
 
+pub(crate) mod dumps;
+pub(crate) mod events;
+pub(crate) mod netlink_port;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 
@@ -13,11 +17,11 @@ use role::timestamp;
 use sorting::Arrange as _;
 use vrrp::{Now, RouterSnapshot, Time, TrackKind, TrackerState};
 
-use crate::barriers::Barriers;
-use crate::duplicates::Duplicates;
+use crate::diagnosis::duplicates::Duplicates;
+use crate::diagnosis::firewall_check::Barriers;
+use crate::kernel::text;
 use crate::plan::{Plan, RouterPlan};
-use crate::text;
-use crate::trackers::Trackers;
+use crate::tracking::Trackers;
 
 /// What the report needs besides the engine's snapshot.
 pub(crate) struct ReportSources<'a> {

@@ -5,6 +5,11 @@
 //! adverts of others count before our own timers), then due timers, and then carries out the engine's
 //! outputs in this order: adverts, kernel changes, announcements, the rest.
 
+pub(crate) mod inputs;
+pub(crate) mod lifecycle;
+pub(crate) mod outputs;
+pub(crate) mod reconcile;
+
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::IpAddr;
@@ -22,27 +27,28 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use vrrp::{Changes, Engine, Input, Now, Output, RouterId, Time};
 
 use crate::adverts::Adverts;
-use crate::announce::Announcements;
+use crate::adverts::sockets::FIRST_TOKEN;
 use crate::anycast::Anycast;
-use crate::barriers::Barriers;
-use crate::duplicates::Duplicates;
+use crate::bfd;
+use crate::bfd::Sessions;
+use crate::diagnosis::duplicates::Duplicates;
+use crate::diagnosis::firewall_check::Barriers;
+use crate::diagnosis::stalls::Stopwatch;
 use crate::firewall::Firewall;
-use crate::fitness::Fitness;
-use crate::ids::Ids;
-use crate::interfaces::Interfaces;
+use crate::garp::Announcements;
 use crate::kernel::KernelState;
 use crate::leaving::Leaving;
-use crate::linkbeat::Linkbeat;
-use crate::mishaps::Stopwatch;
 use crate::notifications::Notifications;
+use crate::plan::ids::Ids;
+use crate::plan::routers::Routers;
 use crate::plan::{self, Plan};
-use crate::routers::Routers;
-use crate::sessions::{self, Sessions};
-use crate::sockets::FIRST_TOKEN;
+use crate::scheduling::Tuning;
 use crate::store::Store;
 use crate::sync_daemon::SyncDaemons;
-use crate::trackers::Trackers;
-use crate::tuning::Tuning;
+use crate::tracking::Trackers;
+use crate::tracking::delays::Interfaces;
+use crate::tracking::fitness::Fitness;
+use crate::tracking::linkbeat::Linkbeat;
 use crate::vmac::Devices;
 
 /// Event loop tokens of the role's own descriptors.
@@ -320,7 +326,7 @@ impl Role {
             self.handle_netlink_events();
         }
         // Nor one that has lost a session, after a standstill: both would yield, each to an advert of the other.
-        for &Token(token) in ready.iter().filter(|it| sessions::TOKENS.contains(&it.0)) {
+        for &Token(token) in ready.iter().filter(|it| bfd::TOKENS.contains(&it.0)) {
             self.receive_sessions(token);
         }
         for &token in ready {

@@ -16,11 +16,11 @@ use sorting::Arrange as _;
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::InstanceState;
-use crate::duplicates::Suspect;
+use crate::bfd::SavedSession;
+use crate::diagnosis::duplicates::Suspect;
 use crate::kernel::HopInterfaces;
-use crate::routers::Routers;
-use crate::sessions::SavedSession;
-use crate::trackers::SavedTrackers;
+use crate::plan::routers::Routers;
+use crate::tracking::SavedTrackers;
 
 const GENERAL: Section = 0;
 const TRACKERS: Section = 1;

@@ -5,7 +5,7 @@
 use netlink::{AddMode, Address, AddressFlags, Request};
 use vrrp::Time;
 
-use super::form::{Key, Object};
+use super::object::{Key, Object};
 use super::{KernelNotice, KernelState, Owner};
 
 impl KernelState {

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use netlink::{AddressFlags, Link, LinkKind};
 use vrrp::Time;
 
-use super::form::{Key, Object};
+use super::object::{Key, Object};
 use super::{KernelState, Owner};
 use crate::vmac::is_on;
 

@@ -11,11 +11,11 @@ use std::net::IpAddr;
 
 use netlink::{Link, LinkFlags, Network, ROUTE_PROTO};
 
-use super::form::{Key, Object};
-use super::holdings::Slot;
+use super::desired::Slot;
 use super::hops::is_link_local;
+use super::object::{Key, Object};
 use super::{KernelState, Owner};
-use crate::announce::arp_links;
+use crate::garp::arp_links;
 use crate::plan::ObjectSet;
 
 impl KernelState {

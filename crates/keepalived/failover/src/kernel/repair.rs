@@ -9,9 +9,9 @@ use netlink::{Network, NextHop};
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Key, Object, is_exact_route, is_exact_rule, same_route};
 use super::goals::Goal;
 use super::hops::is_link_local;
+use super::object::{Key, Object, is_exact_route, is_exact_rule, same_route};
 use super::ownership::has_our_protocol;
 use super::{KernelNotice, KernelState, Owner};
 

@@ -6,9 +6,9 @@ use netlink::{KernelError, LinkFlags, NextHop, Request};
 use sorting::Arrange as _;
 use vrrp::Time;
 
-use super::form::{Key, Object};
 use super::goals::Goal;
 use super::hops::Hops;
+use super::object::{Key, Object};
 use super::ownership::has_our_protocol;
 use super::{KernelNotice, KernelState, Owner};
 

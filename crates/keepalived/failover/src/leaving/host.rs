@@ -16,8 +16,8 @@ use super::connections::{Site, Target};
 use super::forwarding::Path;
 use crate::anycast::Anycast;
 use crate::kernel::{KernelState, Owner};
+use crate::plan::routers::Routers;
 use crate::plan::{ObjectSet, Plan};
-use crate::routers::Routers;
 use crate::vmac::Devices;
 
 /// The parts of the role that have them.

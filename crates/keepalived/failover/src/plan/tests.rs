@@ -333,7 +333,7 @@ fn sync_groups_and_garp_intervals_are_planned() {
 fn routers_that_share_a_socket_add_up_their_buffers() {
     let (_, plan) = plan_of(&instance(""));
     let routers = std::iter::repeat_n(&plan.engine.routers[0], 40);
-    let wanted = crate::sockets::wanted(routers, |_| None, |_| Some(4500));
+    let wanted = crate::adverts::sockets::wanted(routers, |_| None, |_| Some(4500));
     assert_eq!(wanted.values().map(|it| it.buffer).collect::<Vec<_>>(), [Some(180_000)]);
 }
 

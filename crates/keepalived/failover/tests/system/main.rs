@@ -5,7 +5,7 @@ mod kernel;
 mod mail;
 mod reload;
 mod settings;
-mod together;
+mod simultaneous;
 
 use std::fs::{File, OpenOptions};
 use std::net::IpAddr;
@@ -131,7 +131,7 @@ fn main() -> ExitCode {
     let trials = tests
         .into_iter()
         .chain(settings::TESTS.iter().copied())
-        .chain(together::TESTS.iter().copied())
+        .chain(simultaneous::TESTS.iter().copied())
         .map(|(name, test)| {
             Trial::test(name, move || {
                 unshare(CloneFlags::CLONE_NEWNET).map_err(|error| error.to_string())?;

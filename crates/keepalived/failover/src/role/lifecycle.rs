@@ -9,12 +9,12 @@ use notify::webhook::WebhookConfig;
 use role::{StartError, timestamp};
 use vrrp::{Input, Output, TrackKind, TrackerState};
 
+use crate::adverts::sockets;
 use crate::kernel::{Goal, KernelState, Owner};
-use crate::linkbeat::Linkbeat;
 use crate::plan::{self, Machine};
 use crate::role::Role;
-use crate::sockets;
-use crate::trackers::{Observation, SavedTrackers, Trackers};
+use crate::tracking::linkbeat::Linkbeat;
+use crate::tracking::{Observation, SavedTrackers, Trackers};
 
 /// So long a MASTER keeps a configured source address that is gone.
 const SOURCE_GRACE: Duration = Duration::from_secs(3);

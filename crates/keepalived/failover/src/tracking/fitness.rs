@@ -5,7 +5,7 @@ use control::Severity;
 use keepalived_conf::model::Model;
 use vrrp::{Track, TrackKind, TrackerState};
 
-use crate::ids::Ids;
+use crate::plan::ids::Ids;
 use crate::plan::{Plan, track};
 use crate::role::Role;
 

@@ -13,10 +13,11 @@ use vrrp::{
     Transmit,
 };
 
-use crate::announce::{self, Forwarding, InterfaceAddress};
+use crate::garp;
+use crate::garp::pacing::Kind;
+use crate::garp::{Forwarding, InterfaceAddress};
 use crate::kernel::Owner;
-use crate::pacing::Kind;
-use crate::records;
+use crate::report::events;
 use crate::role::Role;
 
 /// So long after the last transition nothing of it is under way any more.
@@ -204,7 +205,7 @@ impl Role {
         }
         for address in self.kernel.held_addresses(Owner::Router(router)).take(ANNOUNCEMENTS_TOLD) {
             let Some(link) = self.kernel.link_at(address.ifindex) else { continue };
-            let what = match announce::frame(link, address.ip, false) {
+            let what = match garp::frame(link, address.ip, false) {
                 Some((Kind::Garp, _)) => "gratuitous ARP",
                 Some((Kind::Na, _)) => "unsolicited Neighbour Advert",
                 None => continue,
@@ -275,7 +276,7 @@ impl Role {
         let kernel = &self.kernel;
         let is_concerned = |device: &str| {
             let Some(link) = kernel.link(device) else { return false };
-            announce::arp_links(link, kernel).any(|it| it.name == interface)
+            garp::arp_links(link, kernel).any(|it| it.name == interface)
         };
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
             if self.engine.holds(router)
@@ -342,15 +343,15 @@ impl Role {
     /// Reports an engine event to the log, records and clients.
     fn tell(&mut self, event: &Event) {
         self.leaving.clients.follow(event, || self.engine.router(event.router?));
-        let mut record = records::of_event(event);
-        if records::is_notable(event) || self.frame.launch.options.detail > 0 {
+        let mut record = events::of_event(event);
+        if events::is_notable(event) || self.frame.launch.options.detail > 0 {
             log_record(&record);
         }
         // The log keeps its level and the line with the cause, which monitoring may search for.
         if self.is_fault_by_planned_stop(event) {
             record.severity = Severity::Info;
         }
-        self.frame.add_record_of(record, records::routers(event, &self.engine));
+        self.frame.add_record_of(record, events::routers(event, &self.engine));
         self.suspect_firewall(event);
         self.suspect_sender(event);
         if let (EventKind::DiscardingLower { .. }, Some(router)) = (&event.kind, event.router) {

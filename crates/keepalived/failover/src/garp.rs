@@ -1,6 +1,9 @@
 //! Announces a moved address to neighbours, by gratuitous ARP (RFC 5227 §3, as a request, like Keepalived) and
 //! unsolicited neighbour advertisements (RFC 4861 §7.2.6).
 
+pub(crate) mod extra;
+pub(crate) mod pacing;
+
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -10,9 +13,9 @@ use vrrp::{RouterId, Time};
 use wire::HardwareAddress;
 use wire::ethernet::{self, EtherType};
 
-use crate::extra::ExtraAnnouncements;
+use crate::garp::extra::ExtraAnnouncements;
+use crate::garp::pacing::{Frame, Kind, Lane, Pacer};
 use crate::kernel::KernelState;
-use crate::pacing::{Frame, Kind, Lane, Pacer};
 use crate::plan::Plan;
 
 /// ff02::1

@@ -9,14 +9,14 @@ use sorting::Arrange as _;
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Key, Object};
 use super::goals::Goal;
 use super::hops::Hops;
+use super::object::{Key, Object};
 use super::repair::Budget;
 use super::{KernelState, Owner};
+use crate::kernel::text;
 use crate::plan::ObjectSet;
 use crate::report::ObjectKind;
-use crate::text;
 
 /// An address, route or rule of an owner.
 #[derive(Debug)]

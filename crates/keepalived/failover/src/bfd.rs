@@ -4,9 +4,11 @@
 //! Other roles are notified through the supervisor. Other modules may add sessions to [`Sessions::bfd`] at any
 //! time, and receive their changes in [`Role::session_changed`].
 
-mod hearing;
+mod path_status;
+mod reception;
 mod sockets;
-mod standing;
+pub(crate) mod takeover;
+pub(crate) mod watch;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -25,11 +27,11 @@ use keepalived_conf::model::BfdInstance;
 use role::timestamp;
 use vrrp::{Now, TrackKind, TrackerState};
 
-use self::hearing::Reception;
+use self::path_status::PathStatus;
+use self::reception::Reception;
 use self::sockets::Sockets;
-use self::standing::PathStatus;
+use crate::bfd::watch::{REPLACEMENT_TIME, Watch};
 use crate::role::Role;
-use crate::watch::{REPLACEMENT_TIME, Watch};
 
 /// Event loop tokens of the receiving sockets.
 pub(crate) const TOKENS: RangeInclusive<u64> = 16..=21;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use netlink::LinkKind;
 use vrrp::{RouterId, Time};
 
-use crate::announce::Forwarding;
+use crate::garp::Forwarding;
 use crate::kernel::Owner;
 use crate::role::Role;
 

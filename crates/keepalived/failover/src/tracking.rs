@@ -1,5 +1,9 @@
 //! The last known state of tracked objects: interfaces, scripts, files, processes, BFD sessions.
 
+pub(crate) mod delays;
+pub(crate) mod fitness;
+pub(crate) mod linkbeat;
+
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use control::Timestamp;

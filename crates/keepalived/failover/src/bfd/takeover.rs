@@ -1,4 +1,4 @@
-//! Connects the engine to the BFD sessions that monitor masters ([`crate::watch`] selects them).
+//! Connects the engine to the BFD sessions that monitor masters ([`crate::bfd::watch`] selects them).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -12,11 +12,11 @@ use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerRe
 use role::{ClientRequest, RoleCommand};
 use vrrp::{Announced, RouterId, TrackKind, TrackerState};
 
-use crate::announce::Forwarding;
-use crate::author::name_by_netlink_port;
+use crate::garp::Forwarding;
 use crate::kernel::{KernelNotice, Owner};
+use crate::report::netlink_port::name_by_netlink_port;
 use crate::role::Role;
-use crate::trackers::Observation;
+use crate::tracking::Observation;
 use crate::vmac;
 
 /// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
