@@ -1,70 +1,116 @@
-//! Sends adverts. A send failure makes a master invisible to its peers, so it is logged once, and again on
-//! recovery.
+//! Sends adverts, through one socket per family. A send failure makes a master invisible to its peers, so it is logged
+//! once, and again on recovery.
 
-pub(crate) mod sockets;
+mod receivers;
 
 use std::collections::HashSet;
+use std::io;
 
-use netlink::Link;
+use control::Severity;
+use role::Frame;
+use sys::vrrp_socket::{Packet, Sender};
 use vrrp::{RouterId, Transmit};
+use wire::Family;
+use wire::vrrp::PROTOCOL;
 
-use crate::adverts::sockets::Sockets;
-use crate::kernel::KernelState;
-use crate::plan::ids::Ids;
+pub(crate) use self::receivers::{FIRST_TOKEN, Receivers};
+use crate::plan::{Ids, Machine as _, Routers};
+use crate::view::View;
 
-/// The sockets, and the routers that cannot send.
-pub(crate) struct Adverts {
-    pub(crate) sockets: Sockets,
-    unsent: HashSet<RouterId>,
+const SEND_HINT: &str = "the other nodes receive no adverts from it; check the routes to unicast peers and \
+                         the firewall's output rules";
+
+#[derive(Default)]
+pub(crate) struct Senders {
+    /// For IPv4 and IPv6, opened on first use.
+    sockets: [Option<Sender>; 2],
+    /// The routers whose send failure was logged.
+    failing: HashSet<RouterId>,
 }
 
-impl Adverts {
-    pub(crate) fn new() -> Self {
-        Self { sockets: Sockets::new(), unsent: HashSet::new() }
-    }
-
-    /// Sends adverts; `own_device` names the interface of routers that have one of their own.
-    /// Returns the routers whose adverts cannot be sent any more, with the reason, or can again.
-    pub(crate) fn send<'a>(
+impl Senders {
+    /// Sends adverts. Returns whether a router has started to fail.
+    pub(crate) fn send(
         &mut self,
         transmits: &[Transmit],
-        (kernel, ids): (&KernelState, &Ids),
-        own_device: impl Fn(RouterId) -> Option<&'a str>,
-    ) -> Vec<(RouterId, Option<String>)> {
+        view: View<'_>,
+        ids: &Ids,
+        frame: &mut Frame,
+    ) -> bool {
         let interface = |transmit: &Transmit| ids.interface_name(transmit.interface?);
-        let failures = self.sockets.send(transmits, |transmit| {
-            kernel.index_of(own_device(transmit.router).or_else(|| interface(transmit))?)
+        let failures = self.send_batch(transmits, |transmit| {
+            let own = view.router(transmit.router).and_then(|router| router.transmit.as_deref());
+            view.kernel.index_of(own.or_else(|| interface(transmit))?)
         });
-        if failures.is_empty() && self.unsent.is_empty() {
-            return Vec::new();
+        if failures.is_empty() && self.failing.is_empty() {
+            return false;
         }
         let failed: HashSet<RouterId> =
             failures.iter().map(|(index, _)| transmits[*index].router).collect();
-        let mut news = Vec::new();
         for router in transmits.iter().map(|transmit| transmit.router) {
-            if !failed.contains(&router) && self.unsent.remove(&router) {
-                news.push((router, None));
+            if !failed.contains(&router) && self.failing.remove(&router) {
+                let name = view.router_name(router);
+                let text = format!("({name}) adverts can be sent again");
+                frame.note(Severity::Info, Some(&name), "adverts-sent", text, None);
             }
         }
+        let failing_before = self.failing.len();
         for (index, error) in failures {
             let transmit = &transmits[index];
             // Failures are expected while the interface is down.
-            let down = |name| !kernel.link(name).is_some_and(Link::is_running);
-            if interface(transmit).is_some_and(down) {
+            if interface(transmit).is_some_and(|name| !view.kernel.is_running(name)) {
                 continue;
             }
             let reason = format!("advert to {} not sent: {error}", transmit.dst);
-            if self.unsent.insert(transmit.router) {
-                news.push((transmit.router, Some(reason)));
+            if self.failing.insert(transmit.router) {
+                let name = view.router_name(transmit.router);
+                let (text, hint) = (format!("({name}) {reason}"), Some(SEND_HINT.to_owned()));
+                frame.note(Severity::Error, Some(&name), "adverts-not-sent", text, hint);
             } else {
                 log::debug!("{reason}");
             }
         }
-        news
+        self.failing.len() > failing_before
+    }
+
+    /// Sends adverts with as few system calls as possible. Returns the failures by index.
+    fn send_batch(
+        &mut self,
+        packets: &[Transmit],
+        ifindex_of: impl Fn(&Transmit) -> Option<u32>,
+    ) -> Vec<(usize, io::Error)> {
+        let mut failures = Vec::new();
+        for (family, slot) in [Family::V4, Family::V6].into_iter().zip(&mut self.sockets) {
+            let indexes: Vec<usize> =
+                (0..packets.len()).filter(|&i| packets[i].family == family).collect();
+            if indexes.is_empty() {
+                continue;
+            }
+            let sender = match slot {
+                Some(sender) => sender,
+                None => match Sender::open(family, PROTOCOL) {
+                    Ok(sender) => slot.insert(sender),
+                    Err(error) => {
+                        failures.push((indexes[0], error));
+                        continue;
+                    }
+                },
+            };
+            let list = indexes.iter().map(|&i| Packet {
+                ifindex: ifindex_of(&packets[i]),
+                source: packets[i].src,
+                destination: packets[i].dst,
+                hop_limit: packets[i].ttl,
+                bytes: &packets[i].bytes,
+            });
+            let failed = sender.send(&list.collect::<Vec<_>>());
+            failures.extend(failed.into_iter().map(|it| (indexes[it.index], it.error)));
+        }
+        failures
     }
 
     /// Forgets routers that a reload has removed.
-    pub(crate) fn retain(&mut self, known: impl Fn(RouterId) -> bool) {
-        self.unsent.retain(|router| known(*router));
+    pub(crate) fn retain(&mut self, routers: &Routers) {
+        self.failing.retain(|router| routers.index(*router).is_some());
     }
 }

@@ -1,14 +1,13 @@
-//! The configured BFD sessions, and the reactions to their state changes.
+//! All BFD sessions of this node: the configured ones here, and those for fast takeover in `takeover` and `watch`.
 //!
-//! The sessions run in the timing thread with VRRP, so a router that tracks one reacts in the same loop iteration.
-//! Other roles are notified through the supervisor. Other modules may add sessions to [`Sessions::bfd`] at any
-//! time, and receive their changes in [`Role::session_changed`].
+//! The sessions run in the timing thread with VRRP, so a router that tracks one reacts in the same turn. Other roles
+//! are notified through the supervisor.
 
 mod path_status;
 mod reception;
 mod sockets;
-pub(crate) mod takeover;
-pub(crate) mod watch;
+mod takeover;
+mod watch;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -17,428 +16,413 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bfd::{
-    Arrival, Cause, Change, Hops, Key, Output, Rejection, Saved, SessionId, Settings, State,
-    Stranger,
+    Arrival, Cause, Change, Hops, Key, Output, Rejection, Saved, SessionId, Sessions, Settings,
+    State,
 };
 use control::Severity;
 use control::snapshot::Session;
 use control::supervisor::FromRole;
 use keepalived_conf::model::BfdInstance;
-use role::timestamp;
-use vrrp::{Now, TrackKind, TrackerState};
+use role::{Frame, timestamp};
+use sys::event_loop::EventLoop;
+use vrrp::{Family, Now, Time, TrackKind, TrackerState};
 
 use self::path_status::PathStatus;
 use self::reception::Reception;
 use self::sockets::Sockets;
-use crate::bfd::watch::{REPLACEMENT_TIME, Watch};
-use crate::role::Role;
+pub(crate) use self::takeover::inputs_for_masters;
+use self::watch::{REPLACEMENT_TIME, Watch};
+use crate::plan::{Ids, Plan};
+use crate::tracking::{Observation, Trackers};
+use crate::view::View;
 
 /// Event loop tokens of the receiving sockets.
 pub(crate) const TOKENS: RangeInclusive<u64> = 16..=21;
+/// The interval for logging rejected packets.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Interval for logging refused packets.
-const REFUSAL_AGAIN: Duration = Duration::from_secs(60);
-
-/// A session as the next process needs it, and the name of its interface: our ids of interfaces
-/// are our own.
+/// A session for the state store, with the name of its interface: interface ids differ between processes.
 pub(crate) type SavedSession = (Saved, Option<String>);
 
-/// All BFD sessions of this node.
-pub(crate) struct Sessions {
-    /// The machines of all sessions, whoever wants them.
-    pub(crate) bfd: bfd::Sessions,
-    /// Those by which masters are watched.
-    pub(crate) watch: Watch,
-    /// Whether this machine could hear them.
-    pub(crate) hearing: Reception,
-    sockets: Sockets,
-    /// The `bfd_instance` of each session that the configuration has.
-    names: HashMap<SessionId, String>,
-    /// What was told of each of them.
-    standings: HashMap<SessionId, PathStatus>,
-    /// Neighbours whose packets are refused, which was told.
-    refused: HashSet<IpAddr>,
-    /// When a refused packet was logged last, and how many were refused since.
-    refusals: Option<(vrrp::Time, u64)>,
-    /// Those of the process before, until ours begin.
-    earlier: Vec<SavedSession>,
-    /// We are inside of [`Role::keeping_sessions`].
-    are_kept: bool,
-    /// When neighbours were asked to wait for the next process.
-    replaced_at: Option<vrrp::Time>,
+/// The state of a configured session, for those that track it.
+pub(crate) struct SessionReport {
+    pub(crate) for_routers: Option<Observation>,
+    /// The message that the supervisor passes to the health checkers.
+    pub(crate) for_checkers: Option<FromRole>,
 }
 
-impl Sessions {
-    pub(crate) fn new(earlier: Vec<SavedSession>) -> Self {
+impl SessionReport {
+    fn new(instance: &BfdInstance, works: Option<bool>, detail: String) -> Self {
+        let (name, state) = (&instance.name.text, tracker_state(works));
+        let up = works.filter(|_| instance.to_checkers);
+        Self {
+            for_routers: instance
+                .to_vrrp
+                .then(|| Observation::new(TrackKind::Bfd, name, state, detail)),
+            for_checkers: up.map(|up| FromRole::Session { name: name.clone(), up }),
+        }
+    }
+}
+
+pub(crate) struct Bfd {
+    sessions: Sessions,
+    /// Selects the sessions that monitor masters.
+    watch: Watch,
+    reception: Reception,
+    sockets: Sockets,
+    /// The `bfd_instance` of each configured session.
+    names: HashMap<SessionId, String>,
+    /// The reported state of each configured session.
+    statuses: HashMap<SessionId, PathStatus>,
+    /// Neighbours whose rejected packets have caused a warning.
+    rejected: HashSet<IpAddr>,
+    /// When a rejected packet was last logged, and how many were rejected since.
+    last_rejection: Option<(Time, u64)>,
+    /// The sessions of the previous process, until [`Self::configure`].
+    previous: Vec<SavedSession>,
+    /// Between [`Self::start_busy`] and [`Self::end_busy`].
+    is_busy: bool,
+    /// When neighbours were asked to wait for the next process.
+    replaced_at: Option<Time>,
+    /// `--no_bfd`
+    is_disabled: bool,
+}
+
+impl Bfd {
+    pub(crate) fn new(previous: Vec<SavedSession>, is_disabled: bool) -> Self {
         Self {
             // Hash maps get their keys from the system's source of randomness.
-            bfd: bfd::Sessions::new(RandomState::new().hash_one(0)),
+            sessions: Sessions::new(RandomState::new().hash_one(0)),
             watch: Watch::default(),
-            hearing: Reception::default(),
+            reception: Reception::default(),
             sockets: Sockets::default(),
             names: HashMap::new(),
-            standings: HashMap::new(),
-            refused: HashSet::new(),
-            refusals: None,
-            earlier,
-            are_kept: false,
+            statuses: HashMap::new(),
+            rejected: HashSet::new(),
+            last_rejection: None,
+            previous,
+            is_busy: false,
             replaced_at: None,
+            is_disabled,
         }
     }
 
-    /// What keeps sessions from working.
-    pub(crate) fn notices(&self) -> Vec<String> {
-        self.sockets.notices()
-    }
-
-    /// When something is due.
-    pub(crate) fn poll_timeout(&self) -> Option<vrrp::Time> {
-        let timers =
-            [self.bfd.poll_timeout(), self.sockets.poll_timeout(), self.watch.poll_timeout()];
-        let standings = self.standings.values().map(PathStatus::poll_timeout);
-        timers.into_iter().chain(standings).flatten().min()
-    }
-}
-
-impl Role {
-    /// Starts the sessions of the configuration, or applies a new one: a session that is in both
-    /// stays up, and tells its neighbour other timers. At the first start a path counts as down until
-    /// its session is up; later a new session changes nothing before its neighbour could answer.
-    pub(crate) fn configure_sessions(&mut self, is_first_start: bool) {
-        let now = self.now().mono;
-        let earlier = std::mem::take(&mut self.sessions.earlier);
-        // Farewells first: a neighbour that hears a new session while the old one is up takes that for a failure.
-        let wanted: HashSet<Key> = self.plan.sessions.iter().map(key).collect();
-        for id in std::mem::take(&mut self.sessions.names).into_keys() {
-            if self.sessions.bfd.session(id).is_some_and(|it| !wanted.contains(it.key())) {
-                self.sessions.bfd.remove(id, now);
+    /// Applies a configuration. A session that is in both stays up, and negotiates its new timers. At the first start a
+    /// path counts as down until its session is up; later a new session gets a grace period.
+    pub(crate) fn configure(
+        &mut self,
+        is_first_start: bool,
+        plan: &Plan,
+        trackers: &Trackers,
+        ids: &mut Ids,
+        now: Time,
+    ) -> Vec<SessionReport> {
+        let previous = std::mem::take(&mut self.previous);
+        // End old sessions first: a neighbour treats a new session as a failure while the old one is up.
+        let wanted: HashSet<Key> = plan.sessions.iter().map(key).collect();
+        for id in std::mem::take(&mut self.names).into_keys() {
+            if self.sessions.session(id).is_some_and(|it| !wanted.contains(it.key())) {
+                self.sessions.remove(id, now);
             }
         }
-        let mut standings = std::mem::take(&mut self.sessions.standings);
-        for instance in self.plan.sessions.clone() {
-            let name = instance.name.text.clone();
-            let known = self.trackers.get(TrackKind::Bfd, &name).map(|fact| fact.state);
-            if self.frame.launch.options.no_bfd {
+        let (mut statuses, mut reports) = (std::mem::take(&mut self.statuses), Vec::new());
+        for instance in &plan.sessions {
+            if self.is_disabled {
                 let detail = "BFD is disabled (--no_bfd)".to_owned();
-                self.session_is(&instance, Some(false), detail);
+                reports.push(SessionReport::new(instance, Some(false), detail));
                 continue;
             }
-            let (key, settings) = (key(&instance), settings(&instance));
-            let bfd = &mut self.sessions.bfd;
-            let id = match earlier.iter().find(|(saved, _)| saved.key == key) {
-                Some((saved, _)) => bfd.resume(saved, settings, now),
-                None => bfd.add(key, settings, now),
+            let (key, settings) = (key(instance), settings(instance));
+            let id = match previous.iter().find(|(saved, _)| saved.key == key) {
+                Some((saved, _)) => self.sessions.resume(saved, settings, now),
+                None => self.sessions.add(key, settings, now),
             };
-            self.sessions.names.insert(id, name);
-            let Some(session) = bfd.session(id) else { continue };
-            let mut standing = standings.remove(&id).unwrap_or_else(|| {
+            self.names.insert(id, instance.name.text.clone());
+            let Some(session) = self.sessions.session(id) else { continue };
+            let known = trackers.state(TrackKind::Bfd, &instance.name);
+            let mut status = statuses.remove(&id).unwrap_or_else(|| {
                 let known = known.filter(|state| *state != TrackerState::Unknown);
-                let known = known.map(|state| state == TrackerState::Up);
                 match is_first_start {
                     true => PathStatus::default(),
-                    false => PathStatus::with_grace(known, session, now),
+                    false => {
+                        PathStatus::with_grace(known.map(|it| it == TrackerState::Up), session, now)
+                    }
                 }
             });
-            standing.update(session.state(), session.neighbor_ended(), session, now);
-            self.sessions.standings.insert(id, standing);
-            let waits = standing.wait_reason(session);
-            if waits.is_some() || known != Some(tracker_state(standing.works)) {
-                let unheard = || format!("no packet from {} yet", instance.neighbor);
-                self.session_is(&instance, standing.works, waits.unwrap_or_else(unheard));
-            } else {
-                self.pass_session_on(&instance, standing.works);
-            }
+            status.update(session.state(), session.neighbor_ended(), session, now);
+            self.statuses.insert(id, status);
+            let reason = status.wait_reason(session);
+            let has_changed = reason.is_some() || known != Some(tracker_state(status.works));
+            let detail =
+                reason.unwrap_or_else(|| format!("no packet from {} yet", instance.neighbor));
+            let report = SessionReport::new(instance, status.works, detail);
+            reports.push(SessionReport {
+                for_routers: report.for_routers.filter(|_| has_changed),
+                ..report
+            });
         }
-        let others = earlier.into_iter().filter_map(|(mut saved, interface)| {
-            saved.key.interface = Some(self.ids.interface(&interface?));
-            Some(saved)
-        });
-        let others = others.collect();
-        self.reconsider_paths(others);
-        self.open_session_sockets();
-        self.carry_out_sessions();
+        self.configure_watch(previous, plan, ids, now);
+        reports
     }
 
-    /// At a reload: what is known of a session holds under its new name too. Of one that is now for checkers
-    /// alone, routers hear no more: its last state must not count for ever.
-    pub(crate) fn follow_renamed_sessions(&mut self) {
-        for instance in self.plan.sessions.clone() {
-            let is_new = self.trackers.get(TrackKind::Bfd, &instance.name).is_none();
-            if !instance.to_vrrp {
-                if !is_new {
-                    let detail = "it is used by checkers only".to_owned();
-                    self.tracker_is(TrackKind::Bfd, &instance.name, TrackerState::Unknown, detail);
-                }
-                continue;
-            }
-            let session = self.sessions.bfd.iter().find(|it| *it.key() == key(&instance));
-            let old_name = session.and_then(|it| self.sessions.names.get(&it.id()));
-            let known = old_name.and_then(|name| self.trackers.get(TrackKind::Bfd, name));
-            if is_new && let Some(known) = known.cloned() {
-                self.tracker_is(TrackKind::Bfd, &instance.name, known.state, known.detail);
-            }
+    /// At a reload, a renamed session keeps its state. One that is now only for checkers becomes unknown, because
+    /// routers get no more updates of it.
+    pub(crate) fn state_after_reload(
+        &self,
+        instance: &BfdInstance,
+        trackers: &Trackers,
+    ) -> Option<Observation> {
+        let observation =
+            |state, detail| Observation::new(TrackKind::Bfd, &instance.name, state, detail);
+        let is_new = trackers.get(TrackKind::Bfd, &instance.name).is_none();
+        if !instance.to_vrrp {
+            let detail = "it is used by checkers only".to_owned();
+            return (!is_new).then(|| observation(TrackerState::Unknown, detail));
         }
+        let session = self.sessions.iter().find(|it| *it.key() == key(instance))?;
+        let old = trackers.get(TrackKind::Bfd, self.names.get(&session.id())?)?;
+        is_new.then(|| observation(old.state, old.detail.clone()))
     }
 
-    /// Opens the ports that sessions need; one that another program has is tried again.
-    fn open_session_sockets(&mut self) {
-        let now = self.now().mono;
-        let needed =
-            self.sessions.bfd.iter().map(|session| (session.key().hops, session.key().remote));
-        let needed = needed.chain(self.watched_ports()).collect::<Vec<_>>().into_iter();
-        // What nobody has configured is no error if it cannot be.
-        let is_wanted = !self.plan.sessions.is_empty();
-        let severity = if is_wanted { Severity::Error } else { Severity::Info };
-        for complaint in self.sessions.sockets.open(needed, &self.events, now) {
+    /// Opens the ports that sessions need. A port that another program uses is retried.
+    pub(crate) fn open_sockets(&mut self, view: View<'_>, frame: &mut Frame) {
+        let needed = self.sessions.iter().map(|session| (session.key().hops, session.key().remote));
+        let needed = needed.chain(self.takeover_ports(view.engine));
+        // Without configured sessions, a busy port is not an error.
+        let severity = if view.plan.sessions.is_empty() { Severity::Info } else { Severity::Error };
+        for error in self.sockets.open(needed, view.events, view.now().mono) {
             let hint = "only one program on a machine can run BFD: Keepalived, FRR's bfdd, BIRD or Standfast";
-            let kind = "bfd-port";
-            self.frame.note(severity, None, kind, complaint, Some(hint.to_owned()));
+            frame.note(severity, None, "bfd-port", error, Some(hint.to_owned()));
         }
     }
 
-    /// Does work that may take longer than the detection time of a `bfd_instance`: 50 ms by default.
-    pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let now = self.now().mono;
-        // The end of this work must not end the wait for the next process.
-        let is_replaced =
-            self.sessions.replaced_at.is_some_and(|at| now.since(at) < REPLACEMENT_TIME);
-        if is_replaced || std::mem::replace(&mut self.sessions.are_kept, true) {
-            return work(self);
+    /// Asks neighbours for a longer detection time. Returns `false`, and needs no [`Self::end_busy`], if they have
+    /// already been asked.
+    pub(crate) fn start_busy(&mut self, now: Time) -> bool {
+        let is_replaced = self.replaced_at.is_some_and(|at| now.since(at) < REPLACEMENT_TIME);
+        if is_replaced || std::mem::replace(&mut self.is_busy, true) {
+            return false;
         }
-        self.tell_sessions_busy(true);
-        let result = work(self);
-        self.sessions.are_kept = false;
-        self.tell_sessions_busy(false);
-        result
+        self.sessions.set_busy(true, now);
+        true
     }
 
-    /// Asks neighbours to wait until another process has taken our place.
-    pub(crate) fn keep_sessions_for_successor(&mut self) {
-        self.sessions.replaced_at = Some(self.now().mono);
-        self.tell_sessions_busy(true);
+    pub(crate) fn end_busy(&mut self, now: Time) {
+        self.is_busy = false;
+        self.sessions.set_busy(false, now);
     }
 
-    /// See [`bfd::Sessions::set_busy`].
-    fn tell_sessions_busy(&mut self, is_busy: bool) {
-        let now = self.now().mono;
-        self.sessions.bfd.set_busy(is_busy, now);
-        self.carry_out_sessions();
+    /// Asks neighbours to wait until another process has replaced this one.
+    pub(crate) fn prepare_replacement(&mut self, now: Time) {
+        self.end_incoming(now);
+        self.replaced_at = Some(now);
+        self.sessions.set_busy(true, now);
     }
 
-    /// Reads packets that do not wake us.
-    pub(crate) fn receive_quiet_sessions(&mut self) {
-        for token in self.sessions.sockets.polled_tokens() {
-            self.receive_sessions(token);
+    /// Prepares a planned exit. Configured sessions stop silently, as in Keepalived: after AdminDown a neighbour would
+    /// keep relying on this machine, even when it is switched off.
+    pub(crate) fn stop(&mut self, now: Time) {
+        for &id in self.names.keys() {
+            self.sessions.abandon(id);
+        }
+        for id in self.sessions.iter().map(bfd::Session::id).collect::<Vec<_>>() {
+            self.sessions.remove(id, now);
         }
     }
 
-    pub(crate) fn receive_sessions(&mut self, token: u64) {
-        // Limited, so that a flood does not delay the timers. But there is room for four packets of each session: one
-        // whose packets stay unread would expire.
-        let batches = 8 + (4 * self.sessions.bfd.iter().count()).div_ceil(sockets::BATCH);
-        for _ in 0..batches {
-            let Now { mono: now, unix } = self.now();
-            let (sessions, ids, kernel) = (&mut self.sessions, &mut self.ids, &self.kernel);
-            let bfd = &mut sessions.bfd;
-            let mut refused = Vec::new();
-            let more = sessions.sockets.receive(token, |hops, packet| {
-                let (Some(from), Some(to), Some(ttl), Some(link)) = (
-                    packet.source,
-                    packet.destination,
-                    packet.hop_limit,
-                    kernel.link_at(packet.ifindex),
-                ) else {
-                    return;
-                };
-                let interface = ids.interface(&link.name);
-                let age = packet.stamp.map_or(Duration::ZERO, |stamp| unix.saturating_sub(stamp));
-                let (at, payload) = (now - age, packet.bytes);
-                let arrival = Arrival { hops, interface, from, to, ttl, at, payload };
-                if let Err(reason) = bfd.handle(&arrival, now) {
-                    refused.push((from, reason));
-                }
-            });
-            for (from, reason) in refused {
-                self.session_refuses(from, reason);
+    /// The tokens of the sockets that must be read in each turn, because they do not wake the event loop.
+    pub(crate) fn polled_tokens(&self) -> Vec<u64> {
+        self.sockets.polled_tokens()
+    }
+
+    /// Stops waking the event loop for packets, if all sessions allow that.
+    pub(crate) fn update_polling(&mut self, events: &EventLoop) {
+        let may_poll = self.sessions.iter().all(bfd::Session::may_read_late);
+        self.sockets.set_polled(may_poll && self.sessions.iter().next().is_some(), events);
+    }
+
+    /// How often to call [`Self::receive`] in a turn. The limit keeps a flood from delaying the timers, but allows four
+    /// packets per session: a session with unread packets would expire.
+    pub(crate) fn max_batches(&self) -> usize {
+        8 + (4 * self.sessions.iter().count()).div_ceil(sockets::BATCH)
+    }
+
+    /// Receives one batch of packets. Returns whether more may be waiting.
+    pub(crate) fn receive(
+        &mut self,
+        token: u64,
+        view: View<'_>,
+        ids: &mut Ids,
+        frame: &mut Frame,
+    ) -> bool {
+        let Now { mono: now, unix } = view.now();
+        let mut rejected = Vec::new();
+        let more = self.sockets.receive(token, |hops, packet| {
+            let link = view.kernel.link_at(packet.ifindex);
+            let (Some(from), Some(to), Some(ttl), Some(link)) =
+                (packet.source, packet.destination, packet.hop_limit, link)
+            else {
+                return;
+            };
+            let interface = ids.interface(&link.name);
+            let age = packet.stamp.map_or(Duration::ZERO, |stamp| unix.saturating_sub(stamp));
+            let (at, payload) = (now - age, packet.bytes);
+            let arrival = Arrival { hops, interface, from, to, ttl, at, payload };
+            if let Err(reason) = self.sessions.handle(&arrival, now) {
+                rejected.push((from, reason));
             }
-            self.carry_out_session_outputs();
-            if !more {
-                break;
-            }
+        });
+        for (from, reason) in rejected {
+            self.log_rejection(from, reason, frame, now);
         }
-        // Only once: it may save all sessions.
-        self.carry_out_sessions();
+        more
     }
 
-    /// Tells once why a session with a neighbour that is heard does not come up.
-    fn session_refuses(&mut self, from: IpAddr, reason: Rejection) {
+    /// Warns once if rejected packets keep a session from coming up. Others are logged once a minute: a neighbour sends
+    /// many for a session that no longer exists here.
+    fn log_rejection(&mut self, from: IpAddr, reason: Rejection, frame: &mut Frame, now: Time) {
         let text = format!("BFD packet from {from} rejected: {reason}");
-        let waits =
-            |session: &bfd::Session| session.key().remote == from && session.state() != State::Up;
-        if reason == Rejection::UnknownSession
-            || !self.sessions.bfd.iter().any(waits)
-            || !self.sessions.refused.insert(from)
+        let is_waiting = |it: &bfd::Session| it.key().remote == from && it.state() != State::Up;
+        if reason != Rejection::UnknownSession
+            && self.sessions.iter().any(is_waiting)
+            && self.rejected.insert(from)
         {
-            self.log_refusal(&text);
-            return;
+            return frame.note(Severity::Warning, None, "bfd-refused", text, None);
         }
-        self.frame.note(Severity::Warning, None, "bfd-refused", text, None);
-    }
-
-    /// Logs one refused packet a minute: a neighbour that still has a session which is gone here sends many.
-    fn log_refusal(&mut self, text: &str) {
-        let now = self.now().mono;
-        match &mut self.sessions.refusals {
-            Some((last, more)) if now.since(*last) < REFUSAL_AGAIN => *more += 1,
-            refusals => match refusals.replace((now, 0)) {
+        match &mut self.last_rejection {
+            Some((last, more)) if now.since(*last) < REJECTION_LOG_INTERVAL => *more += 1,
+            last => match last.replace((now, 0)) {
                 Some((_, more @ 1..)) => log::debug!("{text} (and {more} more before it)"),
                 _ => log::debug!("{text}"),
             },
         }
     }
 
-    /// Does what is due.
-    pub(crate) fn session_timers(&mut self) {
-        let now = self.now().mono;
-        self.sessions.bfd.handle_timeout(now);
-        self.sessions.bfd.use_the_moment(now);
-        self.path_timers();
-        if self.sessions.sockets.poll_timeout().is_some_and(|at| at <= now) {
-            self.open_session_sockets();
-        }
-        self.carry_out_sessions();
-        self.together(|role| role.end_patience(now));
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        let timers =
+            [self.sessions.poll_timeout(), self.sockets.poll_timeout(), self.watch.poll_timeout()];
+        let statuses = self.statuses.values().map(PathStatus::poll_timeout);
+        timers.into_iter().chain(statuses).flatten().min()
     }
 
-    /// Sessions that had time to come up, and did not, count as down.
-    fn end_patience(&mut self, now: vrrp::Time) {
-        let sessions = &mut self.sessions;
-        let mut down = Vec::new();
-        for (id, standing) in &mut sessions.standings {
-            if standing.poll_timeout().is_some_and(|at| at <= now)
-                && let Some(session) = sessions.bfd.session(*id)
-                && standing.update(session.state(), session.neighbor_ended(), session, now)
-                && standing.works == Some(false)
+    /// Runs the timers of the sessions.
+    pub(crate) fn handle_timeout(&mut self, now: Time) {
+        self.sessions.handle_timeout(now);
+        self.sessions.use_the_moment(now);
+    }
+
+    /// Opens ports again that were busy, if that is due.
+    pub(crate) fn retry_sockets(&mut self, view: View<'_>, frame: &mut Frame, now: Time) {
+        if self.sockets.poll_timeout().is_some_and(|at| at <= now) {
+            self.open_sockets(view, frame);
+        }
+    }
+
+    /// Reports the sessions as down that have not come up within their grace period.
+    pub(crate) fn end_grace_periods(
+        &mut self,
+        plan: &Plan,
+        frame: &mut Frame,
+        now: Time,
+    ) -> Vec<SessionReport> {
+        let mut reports = Vec::new();
+        for (id, status) in &mut self.statuses {
+            if status.poll_timeout().is_some_and(|at| at <= now)
+                && let Some(session) = self.sessions.session(*id)
+                && status.update(session.state(), session.neighbor_ended(), session, now)
+                && status.works == Some(false)
+                && let Some(name) = self.names.get(id)
+                && let Some(instance) = plan.sessions.iter().find(|it| it.name.text == *name)
             {
-                down.extend(sessions.names.get(id).cloned());
+                let detail = format!("{} does not respond", instance.neighbor);
+                let text = format!("({name}) counts as down: {detail}");
+                frame.note(Severity::Warning, None, "tracker-down", text, None);
+                reports.push(SessionReport::new(instance, Some(false), detail));
             }
         }
-        for name in down {
-            let Some(instance) = self.plan.sessions.iter().find(|it| it.name == *name) else {
-                continue;
-            };
-            let (instance, detail) =
-                (instance.clone(), format!("{} does not respond", instance.neighbor));
-            let text = format!("({name}) counts as down: {detail}");
-            self.frame.note(Severity::Warning, None, "tracker-down", text, None);
-            self.session_is(&instance, Some(false), detail);
-        }
+        reports
     }
 
-    /// Carries out all outputs of the sessions: packets first.
-    fn carry_out_session_outputs(&mut self) {
+    /// Sends the pending packets, and returns the pending state changes. Pass each to [`Self::session_changed`] and
+    /// [`Self::path_changed`].
+    pub(crate) fn flush(&mut self, view: View<'_>, ids: &Ids) -> Vec<Change> {
         let (mut packets, mut changes) = (Vec::new(), Vec::new());
-        while let Some(output) = self.sessions.bfd.poll_output() {
+        while let Some(output) = self.sessions.poll_output() {
             match output {
                 Output::Transmit(packet) => packets.push(packet),
                 Output::Change(change) => changes.push(change),
-                Output::Stranger(stranger) => self.session_wanted(&stranger),
+                Output::Stranger(stranger) => self.accept(&stranger, view),
             }
         }
         if !packets.is_empty() {
-            let (ids, kernel) = (&self.ids, &self.kernel);
-            let index_of = |key: &Key| kernel.index_of(ids.interface_name(key.interface?)?);
-            self.sessions.sockets.send(&packets, index_of);
+            self.sockets.send(&packets, |key| view.kernel.index_of(interface_name(key, ids)?));
         }
-        // Trackers first: the session that has lost a master may lower the priority with which it is asked.
-        self.together(|role| changes.iter().for_each(|change| role.session_changed(change)));
-        changes.iter().for_each(|change| self.path_changed(change));
+        changes
     }
 
-    /// Carries out all outputs of the sessions, and saves the sessions if one has changed.
-    pub(crate) fn carry_out_sessions(&mut self) {
-        self.carry_out_session_outputs();
-        if self.sessions.bfd.unsaved() {
-            let name = |key: &Key| self.ids.interface_name(key.interface?).map(str::to_owned);
-            let all = self.sessions.bfd.iter().map(|it| (it.save(), name(it.key())));
-            self.store.put_sessions(&all.collect::<Vec<_>>());
-        }
-        let sessions = &mut self.sessions;
-        let is_quiet = sessions.bfd.iter().all(bfd::Session::may_read_late);
-        let exist = sessions.bfd.iter().next().is_some();
-        sessions.sockets.set_polled(exist && is_quiet, &self.events);
-    }
-
-    /// Somebody for whom there is no session would like to have one.
-    fn session_wanted(&mut self, stranger: &Stranger) {
-        self.path_wanted(stranger);
-    }
-
-    /// A session has another state.
-    fn session_changed(&mut self, change: &Change) {
-        let Some(name) = self.sessions.names.get(&change.session).cloned() else { return };
-        let now = self.now().mono;
-        let sessions = &mut self.sessions;
-        let (Some(standing), Some(session)) =
-            (sessions.standings.get_mut(&change.session), sessions.bfd.session(change.session))
-        else {
-            return;
-        };
+    /// Logs the state change of a configured session. Returns a report unless the change is only a step of the
+    /// handshake.
+    pub(crate) fn session_changed(
+        &mut self,
+        change: &Change,
+        view: View<'_>,
+        frame: &mut Frame,
+    ) -> Option<SessionReport> {
+        let name = self.names.get(&change.session)?;
+        let status = self.statuses.get_mut(&change.session)?;
+        let session = self.sessions.session(change.session)?;
         let ended = change.cause == Cause::NeighborAdminDown;
-        let is_news = standing.update(change.to, ended, session, now);
-        let (works, waits) = (standing.works, standing.wait_reason(session));
-        let (up, was_up) = (change.to == State::Up, change.from == State::Up);
-        if !up && !was_up && !is_news {
+        let has_changed = status.update(change.to, ended, session, view.now().mono);
+        let (is_up, was_up) = (change.to == State::Up, change.from == State::Up);
+        if !is_up && !was_up && !has_changed {
             log::debug!("({name}) Entering {} state", change.to);
-            return;
+            return None;
         }
-        sessions.refused.remove(&change.key.remote);
-        let (severity, kind) = match works {
-            _ if up => (Severity::Info, "tracker-up"),
+        self.rejected.remove(&change.key.remote);
+        let (severity, kind) = match status.works {
+            _ if is_up => (Severity::Info, "tracker-up"),
             Some(false) => (Severity::Warning, "tracker-down"),
             _ => (Severity::Info, "bfd-waits"),
         };
         let text = format!("({name}) Entering {} state ({})", change.to, change.cause);
-        self.frame.note(severity, None, kind, text, None);
-        let instance = self.plan.sessions.iter().find(|it| it.name == *name).cloned();
-        if let Some(instance) = instance {
-            let detail =
-                waits.unwrap_or_else(|| format!("{}: {}", change.key.remote, change.cause));
-            self.session_is(&instance, works, detail);
-        }
+        frame.note(severity, None, kind, text, None);
+        let instance = view.plan.sessions.iter().find(|it| it.name.text == *name)?;
+        let cause = || format!("{}: {}", change.key.remote, change.cause);
+        Some(SessionReport::new(
+            instance,
+            status.works,
+            status.wait_reason(session).unwrap_or_else(cause),
+        ))
     }
 
-    /// Tells everybody who follows the session whether its path works.
-    fn session_is(&mut self, instance: &BfdInstance, works: Option<bool>, detail: String) {
-        if instance.to_vrrp {
-            self.tracker_is(TrackKind::Bfd, &instance.name, tracker_state(works), detail);
-        }
-        self.pass_session_on(instance, works);
+    /// All sessions for the state store, if one has changed since the last call.
+    pub(crate) fn take_unsaved(&mut self, ids: &Ids) -> Option<Vec<SavedSession>> {
+        let save =
+            |it: &bfd::Session| (it.save(), interface_name(it.key(), ids).map(str::to_owned));
+        self.sessions.unsaved().then(|| self.sessions.iter().map(save).collect())
     }
 
-    fn pass_session_on(&mut self, instance: &BfdInstance, works: Option<bool>) {
-        if let Some(up) = works.filter(|_| instance.to_checkers) {
-            self.frame.send(&FromRole::Session { name: instance.name.text.clone(), up });
-        }
+    pub(crate) fn has_session_up(&self) -> bool {
+        self.sessions.iter().any(|session| session.state() == State::Up)
     }
 
-    /// All sessions for clients.
-    pub(crate) fn session_list(&self) -> Vec<Session> {
-        let now = self.now();
-        let list = self.sessions.bfd.iter().map(|session| {
+    /// The problems that keep sessions from working, for `status`.
+    pub(crate) fn notices(&self) -> Vec<String> {
+        self.sockets.notices()
+    }
+
+    /// All sessions, for `status`.
+    pub(crate) fn report(&self, ids: &Ids, now: Now) -> Vec<Session> {
+        let list = self.sessions.iter().map(|session| {
             let (key, counters) = (session.key(), session.counters());
-            let standing = self.sessions.standings.get(&session.id());
-            let waits = standing.and_then(|standing| standing.wait_reason(session));
+            let reason = self.statuses.get(&session.id()).and_then(|it| it.wait_reason(session));
             Session {
-                name: self.sessions.names.get(&session.id()).cloned(),
+                name: self.names.get(&session.id()).cloned(),
                 neighbor: key.remote,
-                interface: key
-                    .interface
-                    .and_then(|id| self.ids.interface_name(id))
-                    .map(str::to_owned),
+                interface: interface_name(key, ids).map(str::to_owned),
                 state: session.state().to_string(),
                 since: timestamp(now.unix.saturating_sub(now.mono.since(session.since()))),
-                diagnostic: waits.unwrap_or_else(|| session.diagnostic().to_string()),
+                diagnostic: reason.unwrap_or_else(|| session.diagnostic().to_string()),
                 interval: session.interval().map(|it| it.as_secs_f64()),
                 detection_time: session.detection_time().map(|it| it.as_secs_f64()),
                 sent: counters.sent,
@@ -448,18 +432,16 @@ impl Role {
         });
         list.collect()
     }
+}
 
-    /// A planned end. Sessions of the configuration fall silent, as Keepalived's do: after AdminDown a neighbour
-    /// would go on counting on this machine, also when it is switched off.
-    pub(crate) fn end_sessions(&mut self) {
-        let now = self.now().mono;
-        for &id in self.sessions.names.keys() {
-            self.sessions.bfd.abandon(id);
-        }
-        for id in self.sessions.bfd.iter().map(bfd::Session::id).collect::<Vec<_>>() {
-            self.sessions.bfd.remove(id, now);
-        }
-        self.carry_out_sessions();
+fn interface_name<'a>(key: &Key, ids: &'a Ids) -> Option<&'a str> {
+    ids.interface_name(key.interface?)
+}
+
+fn unspecified(family: Family) -> IpAddr {
+    match family {
+        Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
+        Family::V6 => Ipv6Addr::UNSPECIFIED.into(),
     }
 }
 
@@ -471,22 +453,18 @@ fn tracker_state(works: Option<bool>) -> TrackerState {
     }
 }
 
-/// What a configured session is between. Its packets take the way that the routes say.
+/// The key of a configured session. It has no interface, because its packets are routed.
 fn key(instance: &BfdInstance) -> Key {
-    let any = match instance.neighbor {
-        IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-    };
     Key {
         hops: if instance.multihop { Hops::Multiple } else { Hops::Single },
         interface: None,
-        local: instance.source.unwrap_or(any),
+        local: instance.source.unwrap_or(unspecified(Family::of(&instance.neighbor))),
         remote: instance.neighbor,
     }
 }
 
 fn settings(instance: &BfdInstance) -> Settings {
-    // The neighbour's packets are expected to begin with the same TTL as ours.
+    // The neighbour's packets are expected to start with the same TTL as ours.
     let least_ttl = match u8::try_from(instance.max_hops) {
         Ok(hops) if hops < u8::MAX => instance.ttl.saturating_sub(hops),
         _ => 0,

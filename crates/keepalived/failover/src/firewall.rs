@@ -12,7 +12,7 @@ use netlink::KernelError;
 use netlink::nftables::{Closed, Firewall as Wanted, Nftables, NftablesOptions, Vmac, Watch};
 use vrrp::Time;
 
-use crate::kernel::{Budget, KernelState};
+use crate::kernel::{Budget, KernelState, ObjectSet};
 use crate::vmac;
 
 /// The installed rules.
@@ -214,7 +214,7 @@ fn options(model: &Model) -> NftablesOptions {
 /// The rules for the configuration and the existing interfaces.
 fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     let mut out = Wanted::default();
-    for instance in model.vrrp.iter().filter(|it| is_blocked(it)) {
+    for instance in model.vrrp.iter().filter(|it| ObjectSet::is_blocked(it)) {
         out.prepared.extend(instance.all_addresses().map(|it| Family::of(&it.ip())));
         out.closed.extend(closed(instance, kernel));
     }
@@ -233,11 +233,6 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
         }
     }
     out
-}
-
-/// Whether traffic to an instance's addresses is dropped (`no_accept`).
-pub(crate) fn is_blocked(instance: &Instance) -> bool {
-    !instance.accept && !instance.is_owner()
 }
 
 fn closed(instance: &Instance, kernel: &KernelState) -> Vec<Closed> {
@@ -267,7 +262,6 @@ mod tests {
 
     use super::*;
     use crate::kernel::Owner;
-    use crate::plan::ObjectSet;
 
     fn kernel() -> KernelState {
         let mut kernel = FakeKernel::with_links(2);

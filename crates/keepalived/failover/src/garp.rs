@@ -1,78 +1,86 @@
 //! Announces a moved address to neighbours, by gratuitous ARP (RFC 5227 §3, as a request, like Keepalived) and
 //! unsolicited neighbour advertisements (RFC 4861 §7.2.6).
 
-pub(crate) mod extra;
-pub(crate) mod pacing;
+mod extra;
+mod pacing;
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use netlink::{Link, LinkFlags, LinkKind};
 use sys::arp::FrameSocket;
-use vrrp::{RouterId, Time};
+use vrrp::{Announced, RouterId, Time};
 use wire::HardwareAddress;
 use wire::ethernet::{self, EtherType};
 
-use crate::garp::extra::ExtraAnnouncements;
-use crate::garp::pacing::{Frame, Kind, Lane, Pacer};
-use crate::kernel::KernelState;
-use crate::plan::Plan;
+use self::extra::ExtraAnnouncements;
+use self::pacing::{Frame, Kind, Pacer};
+use crate::kernel::{KernelState, Owner};
+use crate::plan::{Lane, Routers};
+use crate::view::View;
 
 /// ff02::1
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+/// Maximum number of a router's announcements that `-D` logs: thousands of lines would displace others.
+const MAX_LOGGED: usize = 8;
 
-/// Whether interfaces forward IPv6, which neighbour advertisements state; cached per interface.
-#[derive(Debug, Default)]
-pub(crate) struct Forwarding(HashMap<u32, bool>);
+/// An interface index, and an address on that interface.
+type InterfaceAddress = (u32, IpAddr);
+type AddressesByRouter = HashMap<RouterId, Vec<InterfaceAddress>>;
+/// Whether interfaces forward IPv6, which neighbour advertisements state; cached by interface index.
+type ForwardingCache = HashMap<u32, bool>;
 
-impl Forwarding {
-    /// Whether this interface forwards IPv6.
-    pub(crate) fn of(&mut self, link: &Link) -> bool {
-        *self.0.entry(link.index).or_insert_with(|| {
-            let key = format!("net/ipv6/conf/{}/forwarding", link.name);
-            sys::sysctl::read(&key).is_ok_and(|value| value.trim() != "0")
-        })
-    }
-}
-
-/// Announces addresses, at the configured pace.
-pub(crate) struct Announcements {
+/// Announces addresses, at the configured rate.
+pub(crate) struct Announcer {
     socket: FrameSocket,
     pacer: Pacer,
     /// Periodic announcements on otherwise silent interfaces (`garp_extra_if`).
-    pub(crate) extra: ExtraAnnouncements,
-    /// Addresses that a reload has added to a router and that are not announced yet.
-    pub(crate) fresh: HashMap<RouterId, Vec<InterfaceAddress>>,
-    /// The hardware addresses of the [`arp_links`] for what was announced, by their names.
+    extra: ExtraAnnouncements,
+    /// During a reload: the addresses that it has added to each router.
+    added: AddressesByRouter,
+    /// The hardware addresses that neighbours may have cached, by interface name.
     macs: HashMap<String, Vec<u8>>,
+    /// When routers announce their addresses, because a hardware address has changed.
+    after_mac_change: HashMap<RouterId, Time>,
 }
 
-/// An address and the index of its interface.
-pub(crate) type InterfaceAddress = (u32, IpAddr);
-
-impl Announcements {
+impl Announcer {
     pub(crate) fn new(socket: FrameSocket) -> Self {
-        let (pacer, extra) = (Pacer::default(), ExtraAnnouncements::default());
-        Self { socket, pacer, extra, fresh: HashMap::new(), macs: HashMap::new() }
+        let (pacer, extra, added, macs, after_mac_change) = Default::default();
+        Self { socket, pacer, extra, added, macs, after_mac_change }
     }
 
-    /// Queues announcements of these addresses.
-    pub(crate) fn push(
+    /// Queues announcements: for each router, the addresses and the number of repetitions.
+    pub(crate) fn queue(&mut self, requests: &[(RouterId, Announced, u32)], view: View<'_>) {
+        let mut forwarding = ForwardingCache::new();
+        for &(router, selection, repeat) in requests {
+            let addresses: Vec<_> = match selection {
+                Announced::All => held(router, view.kernel).collect(),
+                Announced::New => self.added.get(&router).cloned().unwrap_or_default(),
+                Announced::Source => source(router, view).into_iter().collect(),
+            };
+            self.push(&addresses, repeat, view, &mut forwarding);
+        }
+    }
+
+    fn push(
         &mut self,
         addresses: &[InterfaceAddress],
         repeat: u32,
-        (kernel, plan): (&KernelState, &Plan),
-        forwarding: &mut Forwarding,
+        view: View<'_>,
+        forwarding: &mut ForwardingCache,
     ) {
+        let View { kernel, plan, .. } = view;
         for &(ifindex, ip) in addresses {
             let Some(link) = kernel.link_at(ifindex) else { continue };
-            for arp_link in arp_links(link, kernel) {
+            for arp_link in kernel.arp_links(link) {
                 if !self.macs.contains_key(&arp_link.name) {
                     self.macs.insert(arp_link.name.clone(), arp_link.hw_address.clone());
                 }
             }
-            let routes_ipv6 = ip.is_ipv6() && forwarding.of(link);
-            if let Some((kind, frame)) = frame(link, ip, routes_ipv6) {
+            let is_router =
+                ip.is_ipv6() && *forwarding.entry(ifindex).or_insert_with(|| forwards_ipv6(link));
+            if let Some((kind, frame)) = frame(link, ip, is_router) {
                 let lane = plan.lanes.get(&link.name).copied();
                 let (lane, intervals) = lane.unwrap_or((Lane::Interface(ifindex), plan.intervals));
                 self.pacer.push(lane, intervals, kind, frame, repeat);
@@ -80,10 +88,91 @@ impl Announcements {
         }
     }
 
-    /// Notes the hardware address of a link that runs. Returns whether neighbours were told another one.
-    pub(crate) fn note_mac(&mut self, link: &Link) -> bool {
-        let known = self.macs.get_mut(&link.name).filter(|_| link.is_running());
-        known.is_some_and(|it| std::mem::replace(it, link.hw_address.clone()) != link.hw_address)
+    /// Starts or ends the periodic announcements of a MASTER, as configured.
+    pub(crate) fn schedule_extra(&mut self, router: RouterId, view: View<'_>) {
+        let period = view.router(router).map(|plan| plan.model.garp_extra.period);
+        match period.filter(|period| !period.is_zero()) {
+            Some(period) => self.extra.start(router, period, view.now().mono),
+            None => self.extra.end(router),
+        }
+    }
+
+    /// Cancels the announcements of a router that releases its addresses.
+    pub(crate) fn withdraw(&mut self, router: RouterId, kernel: &KernelState) {
+        self.retract(held(router, kernel));
+        self.extra.end(router);
+    }
+
+    /// Schedules announcements if an interface has a new hardware address, as a bridge or a bond may after a network
+    /// restart. A MASTER first waits as long as a BACKUP would, because another node may have taken over.
+    pub(crate) fn link_changed(&mut self, interface: &str, view: View<'_>) {
+        let View { kernel, engine, .. } = view;
+        let Some(link) = kernel.link(interface).filter(|link| link.is_running()) else { return };
+        let Some(known) = self.macs.get_mut(&link.name).filter(|it| **it != link.hw_address) else {
+            return;
+        };
+        known.clone_from(&link.hw_address);
+        let now = view.now().mono;
+        let is_affected = |device: &str| {
+            kernel
+                .link(device)
+                .is_some_and(|link| kernel.arp_links(link).any(|it| it.name == interface))
+        };
+        for (router, plan) in view.all_routers() {
+            if engine.holds(router)
+                && plan.objects.addresses.iter().any(|it| it.device().is_some_and(is_affected))
+                && let Some(config) = engine.config(router)
+            {
+                let wait = config.advert_interval * u32::from(config.down_timer_adverts);
+                self.after_mac_change.insert(router, now + wait);
+            }
+        }
+    }
+
+    /// Compares the held addresses with those `before` a reload. Announcements of removed ones are cancelled, and added
+    /// ones are remembered until [`Self::end_reload`].
+    pub(crate) fn apply_reload(&mut self, mut before: AddressesByRouter, kernel: &KernelState) {
+        let mut removed: HashSet<InterfaceAddress> = before.values().flatten().copied().collect();
+        for (&router, addresses) in &mut before {
+            let old = HashSet::<_>::from_iter(std::mem::replace(
+                addresses,
+                held(router, kernel).collect(),
+            ));
+            // An address that one router has lost may still be held by another.
+            for address in &*addresses {
+                removed.remove(address);
+            }
+            addresses.retain(|address| !old.contains(address));
+        }
+        self.retract(removed.into_iter());
+        self.added = before;
+    }
+
+    pub(crate) fn end_reload(&mut self) {
+        self.added.clear();
+    }
+
+    /// Sends the periodic announcements that are due, and queues those for new hardware addresses.
+    pub(crate) fn handle_timeout(&mut self, view: View<'_>, now: Time) {
+        let View { kernel, engine, .. } = view;
+        for router in self.extra.due(now) {
+            let Some(plan) = view.router(router) else { continue };
+            // Adverts from this interface already refresh the switches' tables.
+            let busy = plan.sending_interface().and_then(|name| kernel.index_of(name));
+            let is_vmac =
+                |index| kernel.link_at(index).is_some_and(|it| it.kind == LinkKind::Macvlan);
+            let is_silent =
+                |index| Some(index) != busy && (plan.model.garp_extra.all || is_vmac(index));
+            let addresses: Vec<_> = held(router, kernel).filter(|it| is_silent(it.0)).collect();
+            self.push(&addresses, 1, view, &mut ForwardingCache::new());
+            self.send_due(view.now().mono);
+        }
+        let due = self.after_mac_change.extract_if(|_, at| *at <= now).map(|(router, _)| router);
+        let masters = due.filter(|&router| engine.holds(router) && !engine.is_yielding(router));
+        let requests =
+            masters.filter_map(|it| Some((it, Announced::All, engine.config(it)?.garp.repeat)));
+        let requests: Vec<_> = requests.collect();
+        self.queue(&requests, view);
     }
 
     /// Sends what is due.
@@ -104,33 +193,57 @@ impl Announcements {
         }
     }
 
-    /// Queued frames would announce addresses that are no longer here.
-    pub(crate) fn retract(&mut self, gone: impl Iterator<Item = InterfaceAddress>) {
+    /// Drops the queued frames for these addresses.
+    fn retract(&mut self, removed: impl Iterator<Item = InterfaceAddress>) {
         if self.pacer.poll_timeout().is_some() {
-            let gone: HashSet<_> = gone.collect();
-            self.pacer.retract(|frame| gone.contains(&(frame.ifindex, frame.address)));
+            let removed: HashSet<_> = removed.collect();
+            self.pacer.retract(|frame| removed.contains(&(frame.ifindex, frame.address)));
         }
     }
 
-    /// When something is due.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.pacer.poll_timeout().into_iter().chain(self.extra.poll_timeout()).min()
+        let timers = [self.pacer.poll_timeout(), self.extra.poll_timeout()].into_iter().flatten();
+        timers.chain(self.after_mac_change.values().copied()).min()
     }
 }
 
-/// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
-/// VMAC's address leave through its parent, whose ARP requests name that address as their sender.
-pub(crate) fn arp_links<'k>(
-    link: &'k Link,
-    kernel: &'k KernelState,
-) -> impl Iterator<Item = &'k Link> {
-    let below = link.parent.filter(|_| link.kind == LinkKind::Macvlan);
-    std::iter::once(link).chain(below.and_then(|index| kernel.link_at(index)))
+/// The addresses that these routers hold, for [`Announcer::apply_reload`].
+pub(crate) fn held_by(routers: &Routers, kernel: &KernelState) -> AddressesByRouter {
+    routers.ids().map(|router| (router, held(router, kernel).collect())).collect()
+}
+
+/// Logs the announcements of a new MASTER as Keepalived does with `-D`, but without the repetitions.
+pub(crate) fn log_announcements(router: RouterId, kernel: &KernelState) {
+    for (ifindex, ip) in held(router, kernel).take(MAX_LOGGED) {
+        let Some(link) = kernel.link_at(ifindex) else { continue };
+        let what = match frame(link, ip, false) {
+            Some((Kind::Garp, _)) => "gratuitous ARP",
+            Some((Kind::Na, _)) => "unsolicited Neighbour Advert",
+            None => continue,
+        };
+        log::info!("Sending {what} on {} for {ip}", link.name);
+    }
+}
+
+fn held(router: RouterId, kernel: &KernelState) -> impl Iterator<Item = InterfaceAddress> {
+    kernel.held_addresses(Owner::Router(router)).map(|address| (address.ifindex, address.ip))
+}
+
+fn source(router: RouterId, View { engine, kernel, .. }: View<'_>) -> Option<InterfaceAddress> {
+    let name = &engine.config(router)?.interface.as_ref()?.name;
+    // A configured source may belong to another machine: do not announce it then.
+    let source = engine.source(router).filter(|&ip| kernel.has_address(ip))?;
+    Some((kernel.index_of(name)?, source))
+}
+
+fn forwards_ipv6(link: &Link) -> bool {
+    let key = format!("net/ipv6/conf/{}/forwarding", link.name);
+    sys::sysctl::read(&key).is_ok_and(|value| value.trim() != "0")
 }
 
 /// The frame that announces an address on a link; `None` if the link has no ARP or hardware
 /// address, or an unsupported hardware type.
-pub(crate) fn frame(link: &Link, address: IpAddr, forwarding: bool) -> Option<(Kind, Frame)> {
+fn frame(link: &Link, address: IpAddr, forwarding: bool) -> Option<(Kind, Frame)> {
     if link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK) {
         return None;
     }

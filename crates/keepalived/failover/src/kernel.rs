@@ -4,15 +4,17 @@
 //! | what | where |
 //! |---|---|
 //! | the mirror of the kernel's state | here |
+//! | what a configuration gives to an owner | `object_set` |
 //! | the desired state of each owner, and its difference from the kernel | `desired` |
 //! | requests and responses | `sending` |
 //! | pending changes and their retries | `goals` |
 //! | restoring objects that other programs or the kernel remove | `repair` |
 //! | who added an object | `ownership` |
-//! | which address of a subnet is the first | `order` |
+//! | which address of a subnet is primary | `order` |
 //! | IPv6 addresses that failed duplicate address detection | `dad` |
 //! | which hops of a route can be used | `hops` |
 //! | comparing objects | `object` |
+//! | formatting objects | `text` |
 
 mod addresses;
 mod dad;
@@ -20,6 +22,7 @@ mod desired;
 mod goals;
 mod hops;
 mod object;
+mod object_set;
 mod order;
 mod ownership;
 mod repair;
@@ -31,7 +34,7 @@ pub(crate) mod text;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use netlink::{Kernel, KernelError, Link};
+use netlink::{Kernel, KernelError, Link, LinkKind};
 use vrrp::{RouterId, Time};
 
 use self::addresses::Addresses;
@@ -39,6 +42,7 @@ use self::desired::Slot;
 pub(crate) use self::goals::Goal;
 use self::goals::Goals;
 use self::object::Key;
+pub(crate) use self::object_set::{ObjectKind, ObjectSet};
 use self::order::Subnet;
 use self::repair::Disrupted;
 pub(crate) use self::repair::{Budget, HopInterfaces};
@@ -214,6 +218,13 @@ impl KernelState {
         self.links.get(&index)
     }
 
+    /// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
+    /// VMAC's address leave through its parent, whose ARP requests name that address as their sender.
+    pub(crate) fn arp_links<'k>(&'k self, link: &'k Link) -> impl Iterator<Item = &'k Link> {
+        let parent = link.parent.filter(|_| link.kind == LinkKind::Macvlan);
+        std::iter::once(link).chain(parent.and_then(|index| self.link_at(index)))
+    }
+
     /// Reads these interfaces, which we have just created. Others are left to the monitor: if a change were known
     /// before its event, the event would look redundant and be ignored.
     pub(crate) fn read_links(&mut self, names: &[&str]) -> Result<(), KernelError> {
@@ -276,14 +287,9 @@ impl KernelState {
         self.virtuals.contains(&ip)
     }
 
-    /// Registers virtual addresses.
-    pub(crate) fn note_virtual(&mut self, addresses: impl Iterator<Item = IpAddr>) {
-        self.virtuals.extend(addresses);
-    }
-
-    /// Clears the virtual addresses before a new configuration registers its own.
-    pub(crate) fn clear_virtual(&mut self) {
-        self.virtuals.clear();
+    /// Replaces the virtual addresses with those of a new configuration.
+    pub(crate) fn set_virtual(&mut self, addresses: impl Iterator<Item = IpAddr>) {
+        self.virtuals = addresses.collect();
     }
 
     /// A link was added or changed. Returns its previous name if it was renamed.
@@ -400,4 +406,11 @@ impl KernelState {
     pub(crate) fn take_notices(&mut self) -> Vec<KernelNotice> {
         std::mem::take(&mut self.notices)
     }
+}
+
+/// Whether an interface is attached where one created on `parent` would be.
+pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
+    // A macvlan that is created on a macvlan, as in a container, is attached to the parent of that macvlan.
+    let lower = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
+    link.parent == lower
 }

@@ -1,14 +1,14 @@
-//! Carries out what the [`handover`] core decides about addresses that leave this node.
+//! Addresses that leave this node: the [`handover`] core, and the state for executing its outputs.
 //!
 //! | what | where |
 //! |---|---|
-//! | the facts that the core reads | `host` |
+//! | the information that the core reads | `host` |
 //! | operators who wait for a handover | `clients` |
 //! | listing, moving and closing connections | `connections`, `resets` |
-//! | the kernel state of a node that drains | `keeper` |
+//! | the kernel state of a node that drains | `routes` |
 //! | the rules of a node that forwards | `forwarding` |
 //!
-//! What blocks runs on two [threads](thread): one for this node's connections, and one for forwarding.
+//! Blocking work runs on two [threads](thread): one for this node's connections, and one for forwarding.
 
 mod clients;
 mod connections;
@@ -18,44 +18,43 @@ mod resets;
 mod routes;
 mod thread;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
-use std::time::Duration;
 
 use control::api::Reply;
 use control::drain::HandoverPreview;
-use control::drain::exchange::{Acceptance, Message, Relay};
+use control::drain::exchange::{Acceptance, Message};
 use control::snapshot::Instance;
-use control::supervisor::FromRole;
-use handover::{Handover, Input, Kept, Output, Scope};
-use keepalived_conf::model::Tracks;
+use handover::{Handover, Input, Kept, Output, Proof, SavedDrains, Scope};
+use keepalived_conf::model::Model;
 use netlink::nftables::Closed;
 use sys::event_loop::Waker;
-use vrrp::{RouterId, State};
+use vrrp::{Engine, Event, Now, RouterId, State, Time};
 
 use self::clients::Clients;
 use self::connections::{Close, Worker};
 use self::forwarding::Tables;
-use self::host::View;
+pub(crate) use self::host::HostView;
 use self::resets::Resets;
 use self::routes::DrainRoutes;
 use self::thread::Thread;
-use crate::kernel::Owner;
-use crate::plan::ObjectSet;
-use crate::role::Role;
+use crate::kernel::{KernelState, ObjectSet, Owner};
+use crate::plan::needs_proxy;
+use crate::view::View;
 
-/// Receives the reply to a request.
-type Sender = SyncSender<Reply>;
-/// The same, and the instance or sync group that the request names.
-type Client = (Sender, String);
+/// Sends the reply to a request.
+pub(crate) type Sender = SyncSender<Reply>;
+/// A sender, and the instance or sync group that its request names.
+pub(crate) type Client = (Sender, String);
 
-/// The core, and the state of what it has asked for.
 pub(crate) struct Leaving {
-    pub(crate) core: Handover<Client>,
-    pub(crate) clients: Clients,
-    /// The last [`Output::Keep`], and whether the keeper has it.
-    kept: (Kept, bool),
+    core: Handover<Client>,
+    clients: Clients,
+    /// The last [`Output::Keep`], and whether `routes` reflects it.
+    kept: Kept,
+    is_applied: bool,
     /// It exists while there are offers, from shortly after the first.
     routes: Option<DrainRoutes>,
     awaits_routes: bool,
@@ -71,11 +70,13 @@ pub(crate) struct Leaving {
 }
 
 /// A result of a thread.
-enum Report {
-    DrainRoutes(Result<Box<DrainRoutes>, String>),
+pub(crate) enum Report {
+    /// The result of [`Leaving::create_routes`].
+    Routes(Result<Box<DrainRoutes>, String>),
     Inputs(Vec<Input<Client>>),
 }
 
+/// The core and its inputs.
 impl Leaving {
     pub(crate) fn new(waker: &Waker) -> Self {
         if let Err(error) = netlink::tcp::prepare() {
@@ -84,7 +85,8 @@ impl Leaving {
         Self {
             core: Handover::new(RandomState::new().hash_one(std::process::id())),
             clients: Clients::default(),
-            kept: (Kept::default(), true),
+            kept: Kept::default(),
+            is_applied: true,
             routes: None,
             awaits_routes: false,
             resets: Resets::default(),
@@ -97,10 +99,175 @@ impl Leaving {
         }
     }
 
+    /// Continues the drains of an earlier process. Its routes are gone, so packets are lost until they are back.
+    pub(crate) fn resume(
+        &mut self,
+        drains: Option<SavedDrains>,
+        departing: Vec<String>,
+        engine: &Engine,
+    ) {
+        self.core.resume(drains, departing, engine);
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        inputs: impl IntoIterator<Item = Input<Client>>,
+        host: &HostView<'_>,
+    ) {
+        let now = host.view.now();
+        for input in inputs {
+            if let Input::Closed { id, .. } = &input {
+                self.closes.remove(id);
+            }
+            self.core.handle(input, host, now);
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, host: &HostView<'_>) {
+        self.core.handle_timeout(host, host.view.now());
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.core.poll_timeout()
+    }
+
+    pub(crate) fn poll_output(&mut self) -> Option<Output<Client>> {
+        self.core.poll_output()
+    }
+
+    pub(crate) fn next_report(&self) -> Option<Report> {
+        self.connections.next_report().or_else(|| self.forwarding.next_report())
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.core.is_busy()
+    }
+
+    pub(crate) fn awaits_proxy(&self) -> bool {
+        self.core.awaits_proxy()
+    }
+
+    /// The routers that have left MASTER, but whose addresses are not removed yet.
+    pub(crate) fn lingering(&self) -> impl Iterator<Item = RouterId> {
+        self.core.lingering()
+    }
+
+    /// Adds the drains and the forwarding to an instance's status.
+    pub(crate) fn report(&self, instance: &mut Instance, view: View<'_>, now: Time) {
+        let Some(router) = view.router_id(&instance.name) else { return };
+        instance.drain = self.core.drain(router, now);
+        instance.last_drain = self.core.outcome(router).cloned();
+        if view.engine.holds(router) {
+            let held = view.kernel.held_addresses(Owner::Router(router)).map(|it| it.ip);
+            instance.forwarding = self.core.forwarding(&held.collect::<Vec<_>>(), now);
+        }
+    }
+}
+
+/// Operators and the console.
+impl Leaving {
+    /// Checks a `standfast handover` before the core gets it. `Ok(None)`: the client waits for the result.
+    pub(crate) fn accept_handover(
+        &mut self,
+        router: RouterId,
+        (client, name): (&Sender, &str),
+        has_deadline: bool,
+        is_stopping: bool,
+        view: View<'_>,
+    ) -> Result<Option<Reply>, String> {
+        let (engine, now) = (view.engine, view.now());
+        let mut members = engine.members(router);
+        if engine.is_handed_over(router) {
+            // A client repeats its request if an upgrade has disconnected it.
+            return Ok(Some(clients::repeated(name, router, &engine.snapshot(now))));
+        }
+        if engine.state(router) != Some(State::Master) {
+            // It may drain after a preemption.
+            let is_draining = members.iter().any(|&it| self.core.drain(it, now.mono).is_some());
+            return match has_deadline && is_draining {
+                true => Ok(Some(Reply::Done(format!("the drain of {name} has a new deadline")))),
+                false => Err(not_master(name)),
+            };
+        }
+        if is_stopping {
+            return Err("this node is stopping and is handing everything over".to_owned());
+        }
+        members.retain(|&it| engine.state(it) == Some(State::Master));
+        self.clients.wait(members, client.clone());
+        Ok(None)
+    }
+
+    /// Records an engine event that may end a handover.
+    pub(crate) fn handle_event(&mut self, event: &Event, engine: &Engine) {
+        self.clients.follow(event, || engine.router(event.router?));
+    }
+
+    /// Replies to the clients whose handover is complete.
+    pub(crate) fn reply_to_clients(&mut self) {
+        self.clients.reply_unless(|router| self.core.is_undecided(router));
+    }
+
+    /// Executes [`Output::Cancelled`].
+    pub(crate) fn cancel(&mut self, routers: &[RouterId], view: View<'_>) {
+        for &router in routers {
+            let text = format!("the handover of {} was cancelled", view.router_name(router));
+            self.clients.note(router, &Reply::Error(text));
+        }
+    }
+
+    /// Executes [`Output::Resign`].
+    pub(crate) fn resign(&mut self, routers: &[RouterId], engine: &mut Engine, now: Now) {
+        if let Some(&router) = routers.iter().find(|&&it| engine.config(it).is_some()) {
+            engine.handle(vrrp::Input::Handover { router }, now);
+        }
+        // No event reports the result for a router that was preempted or removed since the command.
+        for &router in routers {
+            let reply = match engine.config(router).zip(engine.state(router)) {
+                Some((config, State::Backup)) => {
+                    Reply::Done(format!("{} is handed over", config.name))
+                }
+                Some(_) => continue,
+                None => {
+                    Reply::Error("a reload removed the instance during its handover".to_owned())
+                }
+            };
+            self.clients.note(router, &reply);
+        }
+    }
+
+    /// Executes [`Output::Preview`].
+    pub(crate) fn preview(
+        &mut self,
+        client: Sender,
+        preview: HandoverPreview,
+        addresses: Vec<IpAddr>,
+    ) {
+        // Without a thread the sender is dropped, which the client notices.
+        let _ = self.connections.run(move |_| {
+            let _ = client.try_send(match connections::by_port(&addresses) {
+                Ok(open) => Reply::Preview(Box::new(HandoverPreview { open, ..preview })),
+                Err(error) => Reply::Error(format!("cannot list the open connections: {error}")),
+            });
+            None
+        });
+    }
+
+    /// Executes [`Output::Send`].
+    pub(crate) fn send(&mut self, message: Message) {
+        self.outbox = Some(message);
+        self.pass_to_console();
+    }
+
+    /// The console waits for the next message to other nodes.
+    pub(crate) fn fetch(&mut self, console: Sender) {
+        self.fetcher = Some(console);
+        self.pass_to_console();
+    }
+
     fn pass_to_console(&mut self) {
         if let Some(message) = &self.outbox
             && let Some(fetcher) = self.fetcher.take()
-            // Otherwise the console's request has timed out, and it asks again.
+            // Otherwise the console's request has timed out, and it will repeat it.
             && fetcher.try_send(Reply::DrainMessage(Box::new(message.clone()))).is_ok()
         {
             self.outbox = None;
@@ -108,193 +275,15 @@ impl Leaving {
     }
 }
 
-/// Inputs.
-impl Role {
-    /// Gives the core these inputs, and carries out what follows. The kernel gets its changes with the next
-    /// [`Self::carry_out`].
-    pub(crate) fn feed_handover(&mut self, inputs: impl IntoIterator<Item = Input<Client>>) {
-        let now = self.now();
-        let (leaving, host) = self.leaving_and_host();
-        inputs.into_iter().for_each(|input| leaving.core.handle(input, &host, now));
-        self.carry_out_handover();
-    }
-
-    /// Follows the engine, after its outputs were carried out.
-    pub(crate) fn advance_handover(&mut self) {
-        let awaits_proxy = self.leaving.core.awaits_proxy() || self.anycast.awaits_proxy();
-        if awaits_proxy && self.plan.worker.proxies.parts.is_empty() {
-            // A reload has ended `track_proxy`, so no report will come.
-            self.proxy_left();
-        }
-        let now = self.now();
-        let (leaving, host) = self.leaving_and_host();
-        leaving.core.handle_timeout(&host, now);
-        if self.carry_out_handover() {
-            self.carry_out();
-        }
-        self.start_closes();
-        self.apply_kept();
-        let Leaving { core, clients, .. } = &mut self.leaving;
-        clients.reply_unless(|router| core.is_undecided(router));
-    }
-
-    /// Continues the drains of an earlier process. Its routes are gone, so packets are lost until they are back.
-    pub(crate) fn resume_handover(&mut self) {
-        let kept = self.store.kept();
-        self.leaving.core.resume(kept.drains.clone(), kept.departing.clone(), &self.engine);
-        self.feed_handover([Input::Holding]);
-    }
-
-    /// Takes the results of the threads. Call it when the role was woken.
-    pub(crate) fn receive_handover_reports(&mut self) {
-        while let Some(report) =
-            self.leaving.connections.next_report().or_else(|| self.leaving.forwarding.next_report())
-        {
-            self.receive_report(report);
-        }
-    }
-
-    fn receive_report(&mut self, report: Report) {
-        match report {
-            Report::DrainRoutes(Ok(routes)) => {
-                (self.leaving.routes, self.leaving.awaits_routes) = (Some(*routes), false);
-                self.leaving.kept.1 = false;
-            }
-            Report::DrainRoutes(Err(reason)) => {
-                self.feed_handover([Input::Interrupt(reason)]);
-                self.leaving.awaits_routes = false;
-            }
-            Report::Inputs(inputs) => {
-                for input in &inputs {
-                    if let Input::Closed { id, .. } = input {
-                        self.leaving.closes.remove(id);
-                    }
-                }
-                self.feed_handover(inputs);
-            }
-        }
-    }
-
-    /// Handles a request of the console.
-    pub(crate) fn relay(&mut self, step: Relay, client: Sender) {
-        match step {
-            Relay::Fetch => {
-                self.leaving.fetcher = Some(client);
-                self.leaving.pass_to_console();
-            }
-            Relay::Deliver(message) => {
-                self.feed_handover([Input::Message { message, client: (client, String::new()) }]);
-            }
-            Relay::Report { node, sequence, result } => {
-                let Leaving { routes, kept: (kept, _), .. } = &mut self.leaving;
-                let proofs = routes.as_mut().zip(result.as_ref().ok());
-                let proofs = proofs.map(|(routes, it)| routes.proofs(&kept.offered, it.token));
-                let proofs = proofs.unwrap_or_default();
-                self.feed_handover([Input::Response { node, sequence, result, proofs }]);
-                let _ = client.try_send(Reply::Done(String::new()));
-            }
-        }
-    }
-
-    /// `standfast handover`. `Ok(None)`: the client gets its reply when the result is known.
-    pub(crate) fn hand_over(
-        &mut self,
-        instance: &str,
-        deadline: Option<Duration>,
-        client: &Sender,
-    ) -> Result<Option<Reply>, String> {
-        let (router, now) = (self.router_called(instance)?, self.now());
-        let mut members = self.engine.members(router);
-        let is_draining = |&it: &RouterId| self.leaving.core.drain(it, now.mono).is_some();
-        let reply = if self.engine.is_handed_over(router) {
-            // A client asks again if an upgrade has cut it off.
-            Some(clients::repeated(instance, router, &self.engine.snapshot(now)))
-        } else if self.engine.state(router) != Some(State::Master) {
-            // It may drain after a preemption.
-            if deadline.is_none() || !members.iter().any(is_draining) {
-                return Err(nothing_to_hand_over(instance));
-            }
-            Some(Reply::Done(format!("the drain of {instance} has a new deadline")))
-        } else if self.frame.is_stopping() {
-            return Err("this node is stopping and is handing everything over".to_owned());
-        } else {
-            members.retain(|&it| self.engine.state(it) == Some(State::Master));
-            self.leaving.clients.wait(members, client.clone());
-            None
-        };
-        self.feed_handover([Input::Handover { router, deadline }]);
-        Ok(reply)
-    }
-
-    /// `standfast handover --dry-run`
-    pub(crate) fn preview_handover(
-        &mut self,
-        instance: &str,
-        deadline: Option<Duration>,
-        client: &Sender,
-    ) -> Result<(), String> {
-        let router = self.router_called(instance)?;
-        if self.engine.state(router) != Some(State::Master) || self.engine.is_yielding(router) {
-            return Err(nothing_to_hand_over(instance));
-        }
-        self.feed_handover([Input::Preview {
-            router,
-            deadline,
-            client: (client.clone(), instance.to_owned()),
-        }]);
-        Ok(())
-    }
-
-    /// The proxy with these parts was told to stop, and waits until what depends on it has moved.
-    pub(crate) fn proxy_leaves(&mut self, parts: &[String]) {
-        // A `notify_stop` that stops the proxy waits for this handover.
-        self.resign();
-        let depends = |tracks: &Tracks| {
-            let mut proxies = tracks.proxies.iter().filter(|it| !it.weight.reverse);
-            proxies.any(|it| parts.contains(&it.name.text))
-        };
-        let dependents = self.model.vrrp.iter().filter(|instance| {
-            let group =
-                self.model.sync_groups.iter().find(|it| it.members.contains(&instance.name));
-            depends(&instance.tracks) || group.is_some_and(|it| depends(&it.tracks))
-        });
-        let dependents: Vec<_> = dependents.filter_map(|it| self.engine.find(&it.name)).collect();
-        for &router in dependents.iter().filter(|&&it| self.engine.state(it) == Some(State::Master))
-        {
-            log::info!("({}) the proxy is stopping: handing over first", self.router_name(router));
-        }
-        self.feed_handover([Input::ProxyStops(dependents)]);
-        self.withdraw_served(&depends);
-    }
-
-    /// That proxy is known to be down.
-    pub(crate) fn proxy_left(&mut self) {
-        self.feed_handover([Input::ProxyGone]);
-        self.release_served();
-    }
-
-    /// Adds the drains and the forwarding to the status.
-    pub(crate) fn report_drains(&self, instances: &mut [Instance]) {
-        let (core, now) = (&self.leaving.core, self.now().mono);
-        for instance in instances {
-            let Some(&place) = self.plan.indexes.get(&instance.name) else { continue };
-            let Some(&router) = self.routers.ids.get(place) else { continue };
-            instance.drain = core.drain(router, now);
-            instance.last_drain = core.outcome(router).cloned();
-            if self.engine.holds(router) {
-                let held = self.kernel.held_addresses(Owner::Router(router)).map(|it| it.ip);
-                instance.forwarding = core.forwarding(&held.collect::<Vec<_>>(), now);
-            }
-        }
-    }
-
-    /// What the kernel has for a router while it is MASTER.
-    pub(crate) fn objects_of(&self, router: RouterId) -> Option<ObjectSet> {
-        let mut objects = self.routers.plan(&self.plan, router)?.objects.clone();
+/// The kernel state and the connections.
+impl Leaving {
+    /// The objects that a router holds while it is MASTER.
+    pub(crate) fn objects_of(&self, router: RouterId, view: View<'_>) -> Option<ObjectSet> {
+        let mut objects = view.router(router)?.objects.clone();
         // With IPv6 the kernel would otherwise choose a virtual IP as the source of any program's new connections.
-        if self.leaving.kept.0.deprecated.contains(&router) {
+        if self.kept.deprecated.contains(&router) {
             let leaving =
-                HashSet::<_>::from_iter(self.kernel.leaving_addresses(Owner::Router(router)));
+                HashSet::<_>::from_iter(view.kernel.leaving_addresses(Owner::Router(router)));
             let addresses = objects.addresses.iter_mut().map(|it| &mut it.kernel);
             for address in addresses.filter(|it| it.ip.is_ipv6() && leaving.contains(&it.ip)) {
                 address.preferred_lft = 0;
@@ -303,230 +292,137 @@ impl Role {
         Some(objects)
     }
 
-    fn leaving_and_host(&mut self) -> (&mut Leaving, View<'_>) {
-        let Self { leaving, engine, kernel, devices, plan, routers, model, anycast, frame, .. } =
-            self;
-        (leaving, View { engine, kernel, devices, plan, routers, model, anycast, frame })
+    /// Records an [`Output::Keep`]. Returns the routers for which [`Self::objects_of`] has changed.
+    pub(crate) fn set_kept(&mut self, kept: Kept) -> Vec<RouterId> {
+        let before = std::mem::replace(&mut self.kept, kept);
+        self.is_applied = false;
+        let [old, new] = [&before, &self.kept].map(|it| HashSet::<_>::from_iter(&it.deprecated));
+        old.symmetric_difference(&new).map(|&&router| router).collect()
     }
-}
 
-/// Outputs.
-impl Role {
-    /// Returns whether there were any.
-    fn carry_out_handover(&mut self) -> bool {
-        let mut has_outputs = false;
-        while let Some(output) = self.leaving.core.poll_output() {
-            self.carry_out_one(output);
-            has_outputs = true;
+    /// The addresses that the firewall must block on VMACs, or the kernel would reset the successor's connections.
+    pub(crate) fn blocked_on_vmacs(&self) -> BTreeSet<Closed> {
+        let on_vmacs = self.kept.succeeded.iter().filter(|it| it.vmac.is_some());
+        on_vmacs.map(|it| Closed { ip: it.ip, ifindex: it.vmac }).collect()
+    }
+
+    /// Starts to create the [`DrainRoutes`] if they are needed. Returns the report if that fails immediately.
+    pub(crate) fn create_routes(&mut self) -> Option<Report> {
+        if self.kept.offered.is_empty() || self.routes.is_some() || self.awaits_routes {
+            return None;
         }
-        let now = self.now().mono;
-        self.leaving.resets.carry_out(self.kernel.kernel(), now);
-        has_outputs
+        self.awaits_routes = true;
+        let resumed = self.kept.drained.iter().map(|it| it.ip).collect();
+        let create =
+            move |_: &mut Worker| Some(Report::Routes(DrainRoutes::create(&resumed).map(Box::new)));
+        self.connections.run(create).err().map(|reason| Report::Routes(Err(reason)))
     }
 
-    fn carry_out_one(&mut self, output: Output<Client>) {
-        match output {
-            Output::Resign(routers) => self.resign_for_handover(&routers),
-            Output::Cancelled(routers) => {
-                for router in routers {
-                    let text =
-                        format!("the handover of {} was cancelled", self.router_name(router));
-                    self.leaving.clients.note(router, &Reply::Error(text));
-                }
-            }
-            Output::Reclaim { router, client } => {
-                let (client, was_cancelled) = client.unzip();
-                let was_handed_over = was_cancelled == Some(true)
-                    || self.engine.router(router).is_some_and(|it| it.handed_over)
-                    || self.engine.is_yielding(router);
-                self.engine.handle(vrrp::Input::Reclaim { router }, self.now());
-                if let Some((client, name)) = client {
-                    let _ = client.try_send(clients::reclaimed(
-                        &name,
-                        &self.engine,
-                        router,
-                        was_handed_over,
-                    ));
-                }
-            }
-            Output::Stop { waited } => self.continue_stop(waited),
-            Output::ExtendStop { resignation, exit } => {
-                self.timers.stop = self.timers.stop.map(|at| at + resignation);
-                self.frame.send(&FromRole::StopExtended { by: exit });
-            }
-            Output::ReleaseProxy { in_vain } => self.frame.handed_over(in_vain),
-            Output::Preview { client: (client, _), preview, addresses } => {
-                // Without a thread the client learns that there is no response.
-                let _ = self.leaving.connections.run(move |_| {
-                    let _ = client.try_send(match connections::by_port(&addresses) {
-                        Ok(open) => Reply::Preview(Box::new(HandoverPreview { open, ..preview })),
-                        Err(error) => {
-                            Reply::Error(format!("cannot list the open connections: {error}"))
-                        }
-                    });
-                    None
-                });
-            }
-            Output::Reset { router, addresses, is_followed } => {
-                let vmacs = self.devices.vmacs_of(router, &self.kernel).into_iter();
-                let silent =
-                    vmacs.filter(|_| is_followed).filter_map(|it| self.kernel.index_of(&it));
-                let plan = self.routers.plan(&self.plan, router);
-                let has_rules = plan.is_some_and(|it| !it.objects.rules.is_empty());
-                self.leaving.resets.add(addresses, silent.collect(), has_rules);
-            }
-            Output::Remove(router) => {
-                self.kernel.withdraw(Owner::Router(router));
-                self.details.push((router, "removing"));
-            }
-            Output::Keep(kept) => self.keep_in_kernel(kept),
-            Output::Close { id, addresses } => {
-                self.leaving.closes.insert(id, Close::new(addresses));
-                self.leaving.deferred.push(id);
-            }
-            Output::Spare { id, address } => {
-                self.leaving.closes.get(&id).inspect(|it| it.spare(address));
-            }
-            Output::Survey(scopes) => self.start_survey(&scopes),
-            Output::Send(message) => {
-                self.leaving.outbox = Some(Message { name: self.node_name(), ..message });
-                self.leaving.pass_to_console();
-            }
-            Output::Forward { message, acceptance, client } => {
-                self.forward(message, Acceptance { name: self.node_name(), ..acceptance }, client);
-            }
-            Output::Outdated((client, _)) => {
-                let _ =
-                    client.try_send(Reply::Error("a later message has arrived first".to_owned()));
-            }
-            Output::EndForwarding(sender) => {
-                // Without a thread there is no table.
-                let _ = self.leaving.forwarding.run(move |tables| {
-                    tables.remove(sender);
-                    None
-                });
-            }
-            Output::Save(drains, returning) => {
-                self.store.update(|kept| (kept.drains, kept.departing) = (drains, returning));
-            }
-            Output::Event(event) => {
-                let (kind, severity, subject) = event.class();
-                self.frame.note(severity, subject, kind, event.to_string(), None);
-            }
+    /// Ends the wait for [`Self::create_routes`]; `None` if it has failed.
+    pub(crate) fn set_routes(&mut self, routes: Option<DrainRoutes>) {
+        self.awaits_routes = false;
+        if routes.is_some() {
+            (self.routes, self.is_applied) = (routes, false);
         }
     }
 
-    fn resign_for_handover(&mut self, routers: &[RouterId]) {
-        if let Some(&router) = routers.iter().find(|&&it| self.engine.config(it).is_some()) {
-            self.engine.handle(vrrp::Input::Handover { router }, self.now());
+    /// Applies the last [`Output::Keep`] to the routes, if that is needed and possible.
+    pub(crate) fn apply_routes(&mut self, kernel: &mut KernelState) -> Result<(), String> {
+        let Some(routes) = self.routes.as_mut().filter(|_| !self.is_applied) else { return Ok(()) };
+        // Addresses that have returned must be on their interfaces before their routes are removed.
+        if kernel.has_work() && routes.only_releases(&self.kept.drained) {
+            return Ok(());
         }
-        // No event reports the result for a router that was preempted or removed since the command.
-        for &router in routers {
-            let reply = match self.engine.state(router) {
-                Some(State::Backup) => {
-                    Reply::Done(format!("{} is handed over", self.router_name(router)))
-                }
-                None => {
-                    Reply::Error("a reload removed the instance during its handover".to_owned())
-                }
-                Some(_) => continue,
-            };
-            self.leaving.clients.note(router, &reply);
-        }
-    }
-
-    fn keep_in_kernel(&mut self, kept: Kept) {
-        let (before, _) = std::mem::replace(&mut self.leaving.kept, (kept.clone(), false));
-        let [old, new] = [&before, &kept].map(|it| HashSet::<_>::from_iter(&it.deprecated));
-        for &&router in old.symmetric_difference(&new) {
-            if let Some(objects) = self.objects_of(router) {
-                self.kernel.define(Owner::Router(router), objects);
-            }
-        }
-        // The kernel would reset the successor's connections.
-        let on_vmacs = kept.succeeded.iter().filter(|it| it.vmac.is_some());
-        if self
-            .firewall
-            .set_drained(on_vmacs.map(|it| Closed { ip: it.ip, ifindex: it.vmac }).collect())
+        self.is_applied = true;
+        let result = routes.keep(&self.kept, kernel);
+        if let Some(routes) =
+            self.routes.take_if(|_| self.kept.offered.is_empty() || result.is_err())
         {
-            self.sync_firewall();
-        }
-        let leaving = &mut self.leaving;
-        if !kept.offered.is_empty() && leaving.routes.is_none() && !leaving.awaits_routes {
-            leaving.awaits_routes = true;
-            let resumed = kept.drained.iter().map(|it| it.ip).collect();
-            let create = move |_: &mut Worker| {
-                Some(Report::DrainRoutes(DrainRoutes::create(&resumed).map(Box::new)))
-            };
-            if let Err(reason) = leaving.connections.run(create) {
-                self.receive_report(Report::DrainRoutes(Err(reason)));
-            }
-        }
-        self.apply_kept();
-    }
-
-    fn apply_kept(&mut self) {
-        let Leaving { kept: (kept, is_applied), routes, connections, .. } = &mut self.leaving;
-        let Some(it) = routes.as_mut().filter(|_| !*is_applied) else { return };
-        // Addresses that have returned must be on their interfaces before their routes go.
-        if self.kernel.has_work() && it.only_releases(&kept.drained) {
-            return;
-        }
-        *is_applied = true;
-        let result = it.keep(kept, &mut self.kernel);
-        if let Some(routes) = routes.take_if(|_| kept.offered.is_empty() || result.is_err()) {
             // Without a thread it is dropped here.
-            let _ = connections.run(move |_| {
+            let _ = self.connections.run(move |_| {
                 drop(routes);
                 None
             });
         }
-        if let Err(error) = result {
-            self.feed_handover([Input::Interrupt(format!("cannot keep the addresses: {error}"))]);
-        }
+        result.map_err(|error| format!("cannot keep the addresses: {error}"))
     }
 
-    /// Starts the closes, unless addresses are being removed: nothing may be sent from a VMAC that has a successor.
-    fn start_closes(&mut self) {
-        let leaving = &mut self.leaving;
-        if leaving.deferred.is_empty() || self.kernel.is_sending() {
-            return;
+    /// How far another node's probes with this token got, for each offered address.
+    pub(crate) fn proofs(&mut self, token: u64) -> HashMap<IpAddr, Proof> {
+        self.routes.as_mut().map(|it| it.proofs(&self.kept.offered, token)).unwrap_or_default()
+    }
+
+    /// Queues an [`Output::Reset`] for [`Self::reset_connections`].
+    pub(crate) fn queue_reset(
+        &mut self,
+        router: RouterId,
+        addresses: Vec<IpAddr>,
+        is_followed: bool,
+        host: &HostView<'_>,
+    ) {
+        let HostView { view, devices, .. } = host;
+        let vmacs = devices.vmacs_of(router, view.kernel).into_iter();
+        let silent = vmacs.filter(|_| is_followed).filter_map(|it| view.kernel.index_of(&it));
+        let has_rules = view.router(router).is_some_and(|it| !it.objects.rules.is_empty());
+        self.resets.add(addresses, silent.collect(), has_rules);
+    }
+
+    pub(crate) fn reset_connections(&mut self, kernel: &mut KernelState, now: Time) {
+        self.resets.run(kernel.kernel(), now);
+    }
+
+    /// Queues an [`Output::Close`] for [`Self::start_closes`].
+    pub(crate) fn queue_close(&mut self, id: u64, addresses: Vec<IpAddr>) {
+        self.closes.insert(id, Close::new(addresses));
+        self.deferred.push(id);
+    }
+
+    /// Executes [`Output::Spare`].
+    pub(crate) fn spare(&self, id: u64, address: IpAddr) {
+        self.closes.get(&id).inspect(|it| it.spare(address));
+    }
+
+    /// Starts the queued closes, unless addresses are being removed: nothing may be sent from a VMAC that has a
+    /// successor. Returns the report if that fails immediately.
+    pub(crate) fn start_closes(&mut self, kernel: &KernelState) -> Option<Report> {
+        if self.deferred.is_empty() || kernel.is_sending() {
+            return None;
         }
-        let ids = std::mem::take(&mut leaving.deferred);
-        let closes: Vec<_> = ids.iter().filter_map(|id| leaving.closes.get(id).cloned()).collect();
+        let ids = std::mem::take(&mut self.deferred);
+        let closes: Vec<_> = ids.iter().filter_map(|id| self.closes.get(id).cloned()).collect();
         let report = move |counts: Vec<u64>| {
             let results = ids.iter().zip(counts).map(|(&id, count)| Input::Closed { id, count });
             Report::Inputs(results.collect())
         };
-        let (failure, nothing) = (report.clone(), vec![0; closes.len()]);
-        if let Err(reason) =
-            leaving.connections.run(move |_| Some(report(connections::close(&closes))))
-        {
-            log::warn!("cannot close connections: {reason}");
-            self.receive_report(failure(nothing));
-        }
+        let failure = report(vec![0; closes.len()]);
+        let reason =
+            self.connections.run(move |_| Some(report(connections::close(&closes)))).err()?;
+        log::warn!("cannot close connections: {reason}");
+        Some(failure)
     }
 
-    fn start_survey(&mut self, scopes: &[Scope]) {
-        // First, because the survey tells the proxies that those addresses stay.
-        self.start_closes();
-        let (leaving, host) = self.leaving_and_host();
+    /// Executes [`Output::Survey`]. Returns the report if that fails immediately.
+    pub(crate) fn start_survey(&mut self, scopes: &[Scope], host: &HostView<'_>) -> Option<Report> {
         let (targets, site) = (host.targets(scopes), host.site(scopes.iter().map(|it| it.address)));
+        let report = |result| Report::Inputs(vec![Input::Surveyed(result)]);
         let survey = move |worker: &mut Worker| {
             let result = worker.survey(&targets, &site);
-            let result = result.map_err(|error| format!("cannot list TCP connections: {error}"));
-            Some(Report::Inputs(vec![Input::Surveyed(result)]))
+            Some(report(result.map_err(|error| format!("cannot list TCP connections: {error}"))))
         };
-        if let Err(reason) = leaving.connections.run(survey) {
-            self.feed_handover([Input::Surveyed(Err(reason))]);
-        }
+        self.connections.run(survey).err().map(|reason| report(Err(reason)))
     }
 
-    fn forward(&mut self, message: Message, mut acceptance: Acceptance, client: Option<Client>) {
-        let (leaving, host) = self.leaving_and_host();
+    /// Executes [`Output::Forward`].
+    pub(crate) fn forward(
+        &mut self,
+        message: Message,
+        mut acceptance: Acceptance,
+        client: Option<Client>,
+        host: &HostView<'_>,
+    ) {
         let paths = host.paths(&message.offers, &mut acceptance.refused);
         let failure = client.clone();
-        let queued = leaving.forwarding.run(move |tables| {
+        let queued = self.forwarding.run(move |tables| {
             let addresses = tables.apply(&message, &paths, &mut acceptance);
             if let Some((client, _)) = client {
                 let _ = client.try_send(Reply::DrainAcceptance(Box::new(acceptance)));
@@ -538,11 +434,47 @@ impl Role {
         }
     }
 
-    fn node_name(&self) -> String {
-        self.frame.node(self.model.global.router_id.as_deref()).router_id
+    /// Executes [`Output::EndForwarding`].
+    pub(crate) fn end_forwarding(&mut self, sender: u64) {
+        // Without a thread there is no table.
+        let _ = self.forwarding.run(move |tables| {
+            tables.remove(sender);
+            None
+        });
     }
 }
 
-fn nothing_to_hand_over(instance: &str) -> String {
+/// Executes [`Output::Reclaim`]. The client comes with whether its request has cancelled a handover.
+pub(crate) fn reclaim(
+    router: RouterId,
+    client: Option<(Client, bool)>,
+    engine: &mut Engine,
+    now: Now,
+) {
+    let was_handed_over =
+        engine.router(router).is_some_and(|it| it.handed_over) || engine.is_yielding(router);
+    engine.handle(vrrp::Input::Reclaim { router }, now);
+    if let Some(((client, name), was_cancelled)) = client {
+        let _ = client.try_send(clients::reclaimed(
+            &name,
+            engine,
+            router,
+            was_cancelled || was_handed_over,
+        ));
+    }
+}
+
+/// The routers that need these parts of a proxy, directly or through their sync group.
+pub(crate) fn proxy_dependents(parts: &[String], model: &Model, engine: &Engine) -> Vec<RouterId> {
+    let dependents = model.vrrp.iter().filter(|instance| {
+        let group = model.sync_groups.iter().find(|it| it.members.contains(&instance.name));
+        needs_proxy(&instance.tracks, parts)
+            || group.is_some_and(|it| needs_proxy(&it.tracks, parts))
+    });
+    dependents.filter_map(|it| engine.find(&it.name)).collect()
+}
+
+/// The error for a handover of an instance that is not MASTER.
+pub(crate) fn not_master(instance: &str) -> String {
     format!("{instance} is not MASTER on this node: there is nothing to hand over")
 }

@@ -7,9 +7,8 @@ use netlink::ipvs::{IpvsKernel as _, OpenError};
 use vrrp::{RouterId, Time};
 
 use crate::firewall::Firewall;
-use crate::kernel::{KernelState, Owner};
-use crate::load;
-use crate::plan::ObjectSet;
+use crate::kernel::{KernelState, ObjectSet, Owner};
+use crate::plan::read_model;
 use crate::store::Store;
 use crate::sync_daemon::open_ipvs;
 use crate::vmac::Devices;
@@ -21,23 +20,21 @@ use crate::vmac::Devices;
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
 pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
-    let mut model = load::model(configuration)?;
+    let mut model = read_model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
-    let (store, found) = store.map_err(|error| error.to_string())?;
+    let (store, previous) = store.map_err(|error| error.to_string())?;
     let netlink = Netlink::open().map_err(|error| error.to_string())?;
     let kernel = KernelState::new(Box::new(netlink));
     let mut kernel = kernel.map_err(|error| error.to_string())?;
-    if found.earlier {
-        kernel.inherit(&store.kept().unmarked);
+    if previous.exists {
+        kernel.inherit(&store.general().unmarked);
     }
-    let mut devices = Devices::default();
-    devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
-    devices.replaced_filter = store.kept().replaced_filter;
+    let mut devices = Devices::resume(store.devices());
     devices.prepare(&mut model, &mut kernel);
     if keep_addresses {
         devices.abandon();
     } else {
-        kernel.note_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
+        kernel.set_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
         kernel.define(Owner::Static, ObjectSet::statics(&model));
         for (instance, id) in model.vrrp.iter().zip(0..) {
             let owner = Owner::Router(RouterId(id));

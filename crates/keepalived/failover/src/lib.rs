@@ -1,4 +1,4 @@
-//! The failover role: joins the VRRP engine, trackers, the kernel and notifications.
+//! The failover role: connects the VRRP engine, trackers, the kernel and notifications.
 //!
 //! ```text
 //!  supervisor ──channel──┐                                ┌── VRRP sockets (sys)
@@ -8,50 +8,52 @@
 //!  clients' requests ────┘     └──────────────────┘       └── state store (memfd), journal, clients
 //! ```
 //!
-//! | what happens | where |
+//! Start with `role`. It owns the event loop, passes each part what that needs, and executes what the part returns.
+//! A module imports only the modules above it in this table.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | the model becomes settings of each part | `plan`, `scripts` |
-//! | the main loop, start, reload and shutdown | `role`, `startup`, `reload`, `shutdown` |
-//! | commands, events, reports, requests | `inputs` |
-//! | carrying out the engine's outputs | `outputs` |
-//! | adverts, and frames to the neighbours | `adverts`, `sockets`, `announce`, `pacing`, `extra` |
-//! | desired and actual kernel state | `kernel`, `vmac`, `firewall`, `reconcile` |
-//! | BFD sessions | `sessions` |
-//! | tracked interfaces, scripts, files, processes and proxies | `interfaces`, `linkbeat`, `trackers`, `facts` |
-//! | why the node is unfit | `fitness` |
-//! | diagnosing lost adverts and stalls | `barriers`, `mishaps` |
-//! | a second MASTER that sends no adverts | `duplicates` |
-//! | monitoring masters with BFD | `watch` decides, `watching` joins |
-//! | addresses that leave: handovers, drains and resets | the crate `handover` decides, `leaving` joins |
-//! | addresses of many nodes, announced to routers | `anycast` |
-//! | connections that the kernel's IPVS shares with other nodes | `sync_daemon` |
-//! | notifications for scripts, FIFOs and mail | `notifications`, `mail` |
-//! | logs, status and dump files | `records`, `report`, `text`, `dumps` |
-//! | saved state for the next process | `store` |
-//! | cleanup after a process that is not restarted | `leftovers` |
+//! | `kernel` | the desired and the actual addresses, routes and rules |
+//! | `vmac` | VMACs and ipvlans, and the kernel settings that they need |
+//! | `firewall` | our nftables rules |
+//! | `plan` | converts the model to the settings of each part |
+//! | `view` | read-only access to the plan, the engine and the kernel state |
+//! | `monitor` | reads netlink events |
+//! | `scheduling` | the priority of the timing thread |
+//! | `sync_daemon` | `lvs_sync_daemon`: shares IPVS connections with other nodes |
+//! | `adverts` | sends and receives adverts |
+//! | `garp` | gratuitous ARP and unsolicited neighbour advertisements |
+//! | `tracking` | tracked objects, interfaces, source addresses and fitness |
+//! | `bfd` | configured BFD sessions, and those that monitor masters |
+//! | `anycast` | `announce_instance`: addresses that many nodes announce to routers |
+//! | `leaving` | handovers, drains and resets, as the crate `handover` decides them |
+//! | `notifications` | notifications for scripts, FIFOs and mail |
+//! | `diagnosis` | detects stalls, firewalls that drop adverts, and silent second masters |
+//! | `report` | the status, log lines and dump files |
+//! | `store` | the saved state for the next process |
+//! | `leftovers` | cleanup after a process that is not restarted |
+//! | `role` | the event loop, start, reload and stop |
 #![forbid(unsafe_code)]
 
 mod adverts;
 mod anycast;
 mod bfd;
 mod diagnosis;
-mod facts;
 mod firewall;
 mod garp;
 mod kernel;
 mod leaving;
 mod leftovers;
-mod load;
+mod monitor;
 mod notifications;
 mod plan;
-mod reload;
 mod report;
 mod role;
 mod scheduling;
-mod shutdown;
 mod store;
 mod sync_daemon;
 mod tracking;
+mod view;
 mod vmac;
 
 pub use self::leftovers::take_away;

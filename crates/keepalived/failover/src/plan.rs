@@ -1,30 +1,39 @@
 //! Converts the checked model to the settings of the engine, the worker and the kernel state.
 
-pub(crate) mod ids;
-pub(crate) mod routers;
-pub(crate) mod scripts;
-
+pub(crate) mod anycast;
+mod ids;
+mod routers;
+mod scripts;
+mod source;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fs::File;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use keepalived_conf::model::announcement::SERVICE;
 use keepalived_conf::model::vrrp::OwnDevice;
-use keepalived_conf::model::{
-    Address, BfdInstance, Instance, Model, Network, Outside, Route, Rule, SyncGroup, Tracked,
-    Tracks,
-};
-use netlink::{Groups, Link};
+use keepalived_conf::model::{Address, Instance, Outside, Route, Rule, SyncGroup, Tracked, Tracks};
+use keepalived_conf::model::{BfdInstance, Model};
+use netlink::Groups;
 use notify::resolve::Resolver;
 use notify::settings::WorkerConfig;
-use vrrp::{Auth, Family, GroupConfig, Interface, RouterConfig, Track, TrackKind};
+use sys::memfd::Mapped;
+use vrrp::{Auth, GroupConfig, Interface, RouterConfig, Track, TrackKind};
 
-use crate::anycast;
-use crate::garp::pacing::{Intervals, Lane};
-use crate::plan::ids::Ids;
-use crate::plan::scripts::{Scripts, worker_config};
+pub(crate) use self::ids::Ids;
+pub(crate) use self::routers::Routers;
+pub(crate) use self::scripts::Scripts;
+use self::scripts::worker_config;
+pub(crate) use self::source::{Machine, mtu_error, source};
+use crate::kernel::{KernelState, ObjectSet};
+
+/// The name of IPVS as a tracked object.
+pub(crate) const IPVS: &str = "IPVS";
+/// The name of a stable proxy worker as a tracked object. No part of a proxy has this name.
+pub(crate) const PROXY_WORKER: &str = "worker";
 
 /// The settings of all parts of the role.
 #[derive(Debug, Default)]
@@ -57,77 +66,22 @@ pub(crate) struct Plan {
     pub(crate) notices: Vec<String>,
 }
 
-/// Addresses, routes and rules that are added and removed together.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ObjectSet {
-    /// Addresses, advertised ones first.
-    pub(crate) addresses: Vec<Address>,
-    pub(crate) advertised: usize,
-    pub(crate) routes: Vec<Route>,
-    pub(crate) rules: Vec<Rule>,
-    /// These are the static objects: those that existed before the start stay at a stop.
-    pub(crate) is_static: bool,
-    /// The instance has priority 255.
-    pub(crate) is_owner: bool,
-    /// Traffic to the addresses is dropped while they are held (`no_accept`).
-    pub(crate) is_blocked: bool,
-    /// The instance's interface.
-    pub(crate) interface: Option<String>,
+/// The intervals between frames of an interface or a group of interfaces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Intervals {
+    /// Between gratuitous ARPs; zero: none.
+    pub(crate) garp: Duration,
+    /// Between unsolicited neighbour advertisements; zero: none.
+    pub(crate) na: Duration,
 }
 
-impl ObjectSet {
-    /// What an instance holds while it is MASTER.
-    pub(crate) fn of(instance: &Instance) -> Self {
-        Self {
-            addresses: instance.all_addresses().cloned().chain(link_locals(instance)).collect(),
-            advertised: instance.vips.len(),
-            routes: instance.routes.clone(),
-            rules: instance.rules.clone(),
-            is_static: false,
-            is_owner: instance.is_owner(),
-            is_blocked: crate::firewall::is_blocked(instance),
-            interface: instance.interface.as_deref().map(str::to_owned),
-        }
-    }
-
-    /// What is held from start to stop.
-    pub(crate) fn statics(model: &Model) -> Self {
-        Self {
-            addresses: model.static_addresses.clone(),
-            routes: model.static_routes.clone(),
-            rules: model.static_rules.clone(),
-            is_static: true,
-            ..Self::default()
-        }
-    }
-
-    /// Whether the machine's network configuration may have some of these addresses too.
-    pub(crate) fn may_belong_to_host(&self) -> bool {
-        self.is_static || self.is_owner
-    }
-}
-
-/// A link-local address for each VMAC that has only other IPv6 addresses. Without one the kernel cannot solicit
-/// neighbours there, and drops the packets that it forwards to them. It is derived from the virtual MAC, so it is the
-/// same on all nodes, and only the MASTER uses it.
-fn link_locals(instance: &Instance) -> Vec<Address> {
-    let is_local = |it: &Address| matches!(it.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let vrid = u16::from(instance.vrid.get());
-    let ip = IpAddr::from([0xfe80, 0, 0, 0, 0x200, 0x5eff, 0xfe00, 0x200 | vrid]);
-    let mut added: Vec<Address> = Vec::new();
-    for address in instance.all_addresses().filter(|it| it.vmac.is_some() && it.ip().is_ipv6()) {
-        let serves = |it: &Address| it.vmac == address.vmac && is_local(it);
-        if instance.all_addresses().any(serves) || added.iter().any(serves) {
-            continue;
-        }
-        let mut local = address.clone();
-        local.network = Network::new(ip, 64);
-        local.kernel = netlink::Address::new(0, ip, 64);
-        local.kernel.flags |= netlink::AddressFlags::NODAD;
-        local.no_track = false;
-        added.push(local);
-    }
-    added
+/// Interfaces that share one rate limit: a `garp_group`, or a single interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Lane {
+    /// Index of the `garp_group` in the configuration.
+    Group(usize),
+    /// The kernel's interface index.
+    Interface(u32),
 }
 
 /// One virtual router.
@@ -143,6 +97,13 @@ pub(crate) struct RouterPlan {
     pub(crate) model: Instance,
 }
 
+impl RouterPlan {
+    /// The interface that its adverts are sent on.
+    pub(crate) fn sending_interface(&self) -> Option<&str> {
+        self.transmit.as_deref().or(self.model.interface.as_deref())
+    }
+}
+
 /// One sync group.
 #[derive(Debug)]
 pub(crate) struct GroupPlan {
@@ -151,32 +112,31 @@ pub(crate) struct GroupPlan {
     pub(crate) smtp_alert: bool,
 }
 
-/// The information about the machine that the plan needs.
-pub(crate) trait Machine {
-    /// MTU of an interface, if it exists.
-    fn mtu(&self, interface: &str) -> Option<u32>;
-    /// The source address that an interface provides, if any.
-    fn source(&self, interface: &str, family: Family) -> Option<IpAddr>;
-    /// Whether an interface exists, is up and has a carrier.
-    fn is_running(&self, interface: &str) -> bool;
-    /// The MAC of an interface, if it exists and has one.
-    fn mac(&self, interface: &str) -> Option<[u8; 6]>;
-    /// The routing table of a VRF, if this is one.
-    fn vrf_table(&self, interface: &str) -> Option<u32>;
-    /// Whether the machine has a configured source address.
-    fn has_address(&self, address: IpAddr) -> bool;
-    /// Whether a virtual address existed before a router held it, or is also a static one.
-    fn counts_as_own(&self, address: IpAddr) -> bool;
-    /// Whether the machine accepts packets for an address that arrive on `interface`.
-    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool;
+impl Plan {
+    /// Plans a configuration. First registers its virtual addresses with `kernel`, so that they are not selected as
+    /// sources.
+    pub(crate) fn new(model: &Model, ids: &mut Ids, kernel: &mut KernelState) -> Self {
+        kernel.set_virtual(model.virtual_addresses().map(Address::ip));
+        plan(model, ids, kernel, &Resolver::new(model, &model.outside))
+    }
+
+    /// The names of the interfaces in use.
+    pub(crate) fn interface_names(&self) -> Vec<String> {
+        self.interfaces.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn tracks_proxy(&self) -> bool {
+        !self.worker.proxies.parts.is_empty()
+    }
 }
 
-pub(crate) fn plan(
-    model: &Model,
-    ids: &mut Ids,
-    machine: &dyn Machine,
-    resolver: &Resolver<'_>,
-) -> Plan {
+/// Reads the role's part of the model from the descriptor that the supervisor passed.
+pub(crate) fn read_model(configuration: &File) -> Result<Model, String> {
+    let bytes = Mapped::of(configuration).map_err(|error| error.to_string())?;
+    keepalived_conf::passing::decode(&bytes).map_err(|error| error.to_string())
+}
+
+fn plan(model: &Model, ids: &mut Ids, machine: &dyn Machine, resolver: &Resolver<'_>) -> Plan {
     let sessions = model.bfd_instances.clone();
     let mut plan = Plan { intervals: intervals(model), sessions, ..Plan::default() };
     for (index, group) in model.garp_groups.iter().enumerate() {
@@ -190,7 +150,7 @@ pub(crate) fn plan(
     }
     plan.worker = worker_config(model, resolver, &mut plan.notices, &mut plan.unrunnable);
     if !model.vrrp.is_empty() {
-        plan.engine.needs = crate::tracking::fitness::needs(model, &plan, ids);
+        plan.engine.needs = fitness_needs(model, &plan, ids);
     }
     plan.statics = ObjectSet::statics(model);
     let mut interfaces = InterfaceList::default();
@@ -219,22 +179,9 @@ pub(crate) fn plan(
         });
     }
     for announcement in &model.announcements {
-        plan.statics.addresses.extend(anycast::service_addresses(announcement));
-        let tracks = &announcement.tracks;
-        let needs =
-            tracks.interfaces.iter().map(|it| weighted_track(ids, TrackKind::Interface, it));
-        let mut needs: Vec<Track> = needs.collect();
-        needs.extend(other_tracks(tracks, ids));
-        // There is no election, and a script that is missing on all nodes must not withdraw the address.
-        needs.retain(|it| {
-            it.kind != TrackKind::Script || plan.unrunnable.iter().all(|(name, _)| *name != it.name)
-        });
-        plan.announcements.push(anycast::Settings {
-            name: announcement.name.text.clone(),
-            addresses: announcement.addresses.iter().map(|it| it.network.address).collect(),
-            needs,
-            drain_time: announcement.drain_time,
-        });
+        let on_service = announcement.addresses.iter().map(|it| anycast::on(SERVICE, it));
+        plan.statics.addresses.extend(on_service);
+        plan.announcements.push(anycast::Settings::of(announcement, &plan.unrunnable, ids));
     }
     plan.engine.log_unknown_vrids = model.global.vrrp.log_unknown_vrids;
     for name in model.interfaces() {
@@ -257,6 +204,28 @@ pub(crate) fn monitored(model: &Model) -> Groups {
     let is_routing = has_any(&model.static_routes, &model.static_rules)
         || model.vrrp.iter().any(|instance| has_any(&instance.routes, &instance.rules));
     if is_routing { Groups::all() } else { Groups::LINKS | Groups::ADDRESSES | Groups::SETTINGS_V4 }
+}
+
+/// The objects that the node needs to be fit. `plan` must already have the scripts.
+fn fitness_needs(model: &Model, plan: &Plan, ids: &mut Ids) -> Vec<Track> {
+    let own: Vec<&str> = model.own_devices().collect();
+    let interfaces = model.interfaces().into_iter().filter(|name| !own.contains(name));
+    let scripts = plan.worker.scripts.iter().map(|it| &it.name);
+    let scripts = scripts.chain(plan.unrunnable.iter().map(|(name, _)| name));
+    (model.needs_ipvs.then_some((TrackKind::Ipvs, IPVS)).into_iter())
+        .chain(plan.tracks_proxy().then_some((TrackKind::Proxy, PROXY_WORKER)))
+        .chain(interfaces.map(|name| (TrackKind::Interface, name)))
+        .chain(scripts.map(|name| (TrackKind::Script, name.as_str())))
+        .map(|(kind, name)| Track {
+            holds_init: kind == TrackKind::Ipvs,
+            ..track(ids, kind, name, None, false)
+        })
+        .collect()
+}
+
+/// Whether these tracks need one of the given parts of a proxy to be up.
+pub(crate) fn needs_proxy(tracks: &Tracks, parts: &[String]) -> bool {
+    tracks.proxies.iter().any(|it| !it.weight.reverse && parts.contains(&it.name.text))
 }
 
 /// VRFs that routes name.
@@ -334,72 +303,6 @@ fn is_exclusive(instance: &Instance, address: &Address) -> bool {
     let sender = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
     let is_silent = |vmac: &str| sender.is_none_or(|device| device.name() != vmac);
     address.vmac.as_deref().is_some_and(is_silent) || address.ip().is_ipv6() && is_checked
-}
-
-/// An error message if the MTU of an instance's interface is too small for IPv6. A VMAC on it has no IPv6 either.
-pub(crate) fn mtu_error(instance: &Instance, machine: &dyn Machine) -> Option<String> {
-    let name = instance.interface.as_deref().filter(|_| instance.family == Family::V6)?;
-    let is_small = machine.mtu(name)? < Link::IPV6_MTU;
-    is_small.then(|| format!("{name} has no IPv6: its MTU is below {}", Link::IPV6_MTU))
-}
-
-/// The source address for an instance's adverts, if it exists.
-pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
-    // A configured or derived address would hide that there is no IPv6: the router would stay MASTER without its
-    // addresses, and keep its sync group here.
-    if mtu_error(instance, machine).is_some() {
-        return None;
-    }
-    // An ipvlan with its own address uses it as source.
-    if let Some(OwnDevice::Ipvlan { address: Some(own), .. }) = &instance.own_device
-        && instance.source.is_none()
-        && Family::of(&own.address) == instance.family
-    {
-        return Some(own.address);
-    }
-    match instance.source {
-        // Without `track_src_ip` a configured address is used even if it does not exist. Not with unicast: peers send
-        // their adverts there, and a node that misses them becomes a second MASTER.
-        Some(address) => {
-            let is_unicast = instance.transport.is_unicast();
-            // Network managers remove the addresses of a dead link, and `dont_track_primary` means to continue then: a
-            // direct cable is dead because the peer is.
-            let is_cut_off = instance.dont_track_primary
-                && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
-            let must_receive = is_unicast && !is_cut_off && !instance.brings(address);
-            if must_receive {
-                let interface = instance.interface.as_deref().or(instance.vrf.as_deref());
-                return machine.receives_at(address, interface).then_some(address);
-            }
-            (!instance.track_source || machine.has_address(address)).then_some(address)
-        }
-        None => {
-            let interface = instance.interface.as_deref();
-            let own = interface.and_then(|name| machine.source(name, instance.family));
-            // An owner's virtual address may be the interface's only one, and is restored. But priority 255 is often
-            // used for a floating address, and such a machine has lost its routes along with its own address.
-            let owned = || {
-                let first = instance.vips.iter().map(Address::ip).find(IpAddr::is_ipv4);
-                let is_owner = instance.is_owner() && instance.family == Family::V4;
-                first.filter(|&ip| is_owner && machine.counts_as_own(ip))
-            };
-            own.or_else(owned).or_else(|| link_local_of_mac(instance, machine))
-        }
-    }
-}
-
-/// As in Keepalived 2.3, a VMAC can send IPv6 even if its parent has none. The source is the link-local address that
-/// RFC 4291 (appendix A) derives from the parent's MAC.
-fn link_local_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
-    let is_vmac = matches!(instance.own_device, Some(OwnDevice::Vmac { .. }));
-    if !is_vmac || instance.vmac_xmit_base || instance.family != Family::V6 {
-        return None;
-    }
-    let mac = machine.mac(instance.interface.as_deref()?)?;
-    let mut octets = [0; 16];
-    octets[..2].copy_from_slice(&[0xfe, 0x80]);
-    octets[8..].copy_from_slice(&[mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]]);
-    Some(IpAddr::from(octets))
 }
 
 /// Fills in the `auth_hmac` keys that are stored in files.
@@ -526,13 +429,7 @@ fn weighted_track(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
     )
 }
 
-pub(crate) fn track(
-    ids: &mut Ids,
-    kind: TrackKind,
-    name: &str,
-    weight: Option<i32>,
-    reverse: bool,
-) -> Track {
+fn track(ids: &mut Ids, kind: TrackKind, name: &str, weight: Option<i32>, reverse: bool) -> Track {
     Track {
         id: ids.tracker(kind, name),
         kind,

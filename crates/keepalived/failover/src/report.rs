@@ -1,66 +1,55 @@
-//! Creates the role's status for clients from the engine's snapshot and the kernel state.
+//! Reports the role's state and events: the status for clients here, and logs and dump files in the child modules.
 
-pub(crate) mod dumps;
-pub(crate) mod events;
-pub(crate) mod netlink_port;
+mod dumps;
+mod events;
+mod kernel;
+mod netlink_port;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use control::SCHEMA;
+use control::Timestamp;
 use control::snapshot::{
-    Group, Instance, Interface, Item, Node, Peer, Priority, Rejected, SecondMaster, Session,
-    Settings, Snapshot, Takeover, Term, Tracker,
+    Group, Instance, Interface, Item, Peer, Priority, Rejected, SecondMaster, Settings, Snapshot,
+    Takeover, Term, Tracker,
 };
-use control::{Record, Records, SCHEMA};
 use keepalived_conf::model::vrrp as m;
-use role::timestamp;
+use role::{Frame, timestamp};
 use sorting::Arrange as _;
 use vrrp::{Now, RouterSnapshot, Time, TrackKind, TrackerState};
 
-use crate::diagnosis::duplicates::Duplicates;
-use crate::diagnosis::firewall_check::Barriers;
-use crate::kernel::text;
-use crate::plan::{Plan, RouterPlan};
-use crate::tracking::Trackers;
+pub(crate) use self::dumps::{data_dump, write_dump};
+pub(crate) use self::events::{log_objects, record_event};
+use self::kernel::kernel_problems;
+pub(crate) use self::kernel::log_kernel_notice;
+use crate::diagnosis::recent_stalls;
+use crate::kernel::{KernelState, ObjectKind, Owner, text};
+use crate::plan::RouterPlan;
+use crate::tracking::{Fitness, Links, Trackers};
+use crate::view::View;
 
-/// What the report needs besides the engine's snapshot.
-pub(crate) struct ReportSources<'a> {
-    pub(crate) plan: &'a Plan,
-    pub(crate) records: &'a Records,
-    pub(crate) node: Node,
-    pub(crate) trackers: &'a Trackers,
-    pub(crate) sessions: Vec<Session>,
-    pub(crate) interfaces: Vec<Interface>,
-    pub(crate) notices: Vec<String>,
-    /// Whether an address, route or rule exists in the kernel, and how often it was restored: by
-    /// router and index.
-    pub(crate) held: &'a dyn Fn(usize, ObjectKind, usize) -> (bool, u32),
-    pub(crate) barriers: &'a Barriers,
-    pub(crate) duplicates: &'a Duplicates,
-    pub(crate) mishaps: Vec<Record>,
-    /// The routers that watch a MASTER by BFD.
-    pub(crate) watchers: &'a dyn Fn(&RouterSnapshot) -> Vec<IpAddr>,
-}
-
-/// A list of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum ObjectKind {
-    Address,
-    Route,
-    Rule,
-}
-
-/// Puts it together.
-pub(crate) fn snapshot(engine: &vrrp::Snapshot, facts: ReportSources<'_>) -> Snapshot {
+/// The status of routers, trackers and interfaces. The caller adds that of the other parts: to each instance in
+/// `complete`, and the rest afterwards.
+pub(crate) fn snapshot(
+    view: View<'_>,
+    trackers: &Trackers,
+    links: &Links,
+    frame: &Frame,
+    complete: impl Fn(&RouterSnapshot, &mut Instance),
+) -> Snapshot {
+    let engine = view.engine.snapshot(view.now());
+    let node = frame.node(view.model.global.router_id.as_deref());
     let now = engine.time;
     let names: HashMap<_, _> = engine.routers.iter().map(|r| (r.id, r.name.as_str())).collect();
-    let places: HashMap<_, _> =
-        facts.plan.routers.iter().enumerate().map(|(place, p)| (p.name.as_str(), place)).collect();
     let states: HashMap<_, _> = engine.routers.iter().map(|r| (r.id, r.state)).collect();
     let mut instances = Vec::with_capacity(engine.routers.len());
     for router in &engine.routers {
-        let Some(&place) = places.get(router.name.as_str()) else { continue };
-        instances.push(instance(router, &facts.plan.routers[place], place, now, &facts));
+        let Some(plan) = view.router(router.id) else { continue };
+        let mut instance = instance(router, plan, view.kernel, trackers, node.started, now);
+        instance.history = frame.records.of(&router.name);
+        complete(router, &mut instance);
+        instances.push(instance);
     }
     let groups = engine
         .groups
@@ -80,52 +69,69 @@ pub(crate) fn snapshot(engine: &vrrp::Snapshot, facts: ReportSources<'_>) -> Sna
                 members_fault: member(vrrp::State::Fault),
                 members_init: member(vrrp::State::Init),
                 terms: Vec::new(),
-                smtp_alert: facts.plan.groups.iter().any(|p| p.name == g.name && p.smtp_alert),
+                smtp_alert: view.plan.groups.iter().any(|p| p.name == g.name && p.smtp_alert),
             }
         })
         .collect();
-    let mut trackers: Vec<_> = facts
-        .trackers
+    let mut tracked: Vec<_> = trackers
         .iter()
-        .map(|(kind, name, fact)| Tracker {
+        .map(|(kind, name, status)| Tracker {
             kind: kind.word().to_owned(),
             name: name.to_owned(),
-            state: tracker_word(fact.state),
-            detail: fact.detail.clone(),
-            output: facts.trackers.output(kind, name),
-            since: fact.since,
-            failure: fact.failure.clone(),
-            stopped: fact.is_stopped,
-            changes: fact.changes(timestamp(now.unix)),
+            state: tracker_word(status.state),
+            detail: status.detail.clone(),
+            output: trackers.output(kind, name),
+            since: status.since,
+            failure: status.failure.clone(),
+            stopped: status.is_stopped,
+            changes: status.changes(timestamp(now.unix)),
         })
         .collect();
-    trackers.arrange_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+    tracked.arrange_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+    let interface = |(name, instances): &(String, Vec<String>)| {
+        let link = view.kernel.link(name);
+        let addresses = view.kernel.addresses_of(name).map(|it| it.ip);
+        let own = addresses.filter(|ip| !view.kernel.is_virtual(*ip));
+        let is_link_local =
+            |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        Interface {
+            name: name.clone(),
+            index: link.map(|it| it.index),
+            up: links.is_up(name),
+            mtu: link.map_or(0, |it| it.mtu),
+            mac: link.map_or(String::new(), |it| mac_text(&it.hw_address)),
+            ipv4: own.clone().find(IpAddr::is_ipv4),
+            ipv6: own.clone().find(is_link_local).or_else(|| own.clone().find(IpAddr::is_ipv6)),
+            instances: instances.clone(),
+        }
+    };
     Snapshot {
         schema: SCHEMA,
         time: timestamp(now.unix),
-        node: facts.node,
+        node,
         instances,
         announcements: Vec::new(),
         groups,
-        trackers,
-        sessions: facts.sessions,
-        interfaces: facts.interfaces,
-        unfit: Vec::new(),
-        notices: facts.notices,
-        mishaps: facts.mishaps,
+        trackers: tracked,
+        sessions: Vec::new(),
+        interfaces: view.plan.interfaces.iter().map(interface).collect(),
+        unfit: Fitness::reasons(view.engine, trackers),
+        notices: [view.plan.notices.clone(), kernel_problems(view)].concat(),
+        mishaps: recent_stalls(&frame.records, timestamp(now.unix)),
     }
 }
 
 fn instance(
     router: &RouterSnapshot,
     plan: &RouterPlan,
-    place: usize,
+    kernel: &KernelState,
+    trackers: &Trackers,
+    started: Timestamp,
     now: Now,
-    facts: &ReportSources<'_>,
 ) -> Instance {
     let transition = router.last_transition.as_ref();
-    let item = |what, index, text, excluded| {
-        let (set, repaired) = (facts.held)(place, what, index);
+    let item = |kind, index, text, excluded| {
+        let (set, repaired) = kernel.state_of(Owner::Router(router.id), kind, index);
         Item { text, set, excluded, repaired }
     };
     let addresses = plan
@@ -139,13 +145,13 @@ fn instance(
         })
         .collect();
     // A BFD session that is not up yet does not block the router, but is shown.
-    let is_unheard = |term: &&vrrp::Term| {
-        let known = facts.trackers.get(term.kind, &term.name);
-        term.kind == TrackKind::Bfd && known.is_some_and(|it| it.state == TrackerState::Unknown)
+    let is_pending = |term: &&vrrp::Term| {
+        term.kind == TrackKind::Bfd
+            && trackers.state(term.kind, &term.name) == Some(TrackerState::Unknown)
     };
-    let unheard = router.terms.iter().filter(is_unheard);
-    let unheard = unheard.map(|term| format!("{} {}", term.kind, term.name));
-    let waiting_for = router.waiting_for.iter().cloned().chain(unheard).collect();
+    let pending =
+        router.terms.iter().filter(is_pending).map(|it| format!("{} {}", it.kind, it.name));
+    let waiting_for = router.waiting_for.iter().cloned().chain(pending).collect();
     let routes = plan.objects.routes.iter().enumerate();
     let rules = plan.objects.rules.iter().enumerate();
     Instance {
@@ -160,7 +166,7 @@ fn instance(
         vrid: router.vrid,
         state: router.state,
         wanted: router.wanted,
-        since: transition.map(|t| timestamp(t.time.unix)).unwrap_or(facts.node.started),
+        since: transition.map(|t| timestamp(t.time.unix)).unwrap_or(started),
         cause: transition.map(|t| t.cause.to_string()).unwrap_or_default(),
         priority: Priority {
             base: router.base_priority,
@@ -197,10 +203,7 @@ fn instance(
             bfd: router.watched.map(|detection| detection.as_secs_f64()),
             distrusted: router.distrusted_until.map(|at| at.since(now.mono).as_secs_f64()),
         }),
-        watched_by: match router.state {
-            vrrp::State::Master => (facts.watchers)(router),
-            _ => Vec::new(),
-        },
+        watched_by: Vec::new(),
         master: router.master.as_ref().map(|p| peer(p, now.mono)),
         peers: router.peers.iter().map(|p| peer(p, now.mono)).collect(),
         second_master: router.second_master.as_ref().map(|second| SecondMaster {
@@ -220,8 +223,8 @@ fn instance(
                 heard_ago: now.mono.since(rejected.last_heard).as_secs_f64(),
             })
             .collect(),
-        duplicates: facts.duplicates.of(router),
-        barriers: facts.barriers.of(&router.name),
+        duplicates: Vec::new(),
+        barriers: Vec::new(),
         handed_over: router.handed_over,
         yielding: router.yielding_until.is_some(),
         drain: None,
@@ -232,7 +235,7 @@ fn instance(
         rules: rules.map(|(i, r)| item(ObjectKind::Rule, i, text::rule(r), false)).collect(),
         counters: router.statistics,
         settings: settings(plan, router),
-        history: facts.records.of(&router.name),
+        history: Vec::new(),
     }
 }
 
@@ -300,18 +303,7 @@ fn tracker_word(state: TrackerState) -> String {
 }
 
 /// Formats a hardware address.
-pub(crate) fn mac_text(bytes: &[u8]) -> String {
+fn mac_text(bytes: &[u8]) -> String {
     let parts: Vec<_> = bytes.iter().map(|b| format!("{b:02x}")).collect();
     parts.join(":")
-}
-
-/// An interface's source address for VRRP: its first IPv4 address, or its link-local IPv6 address
-/// (else the first one).
-pub(crate) fn first<'a>(
-    mut addresses: impl Iterator<Item = &'a IpAddr> + Clone,
-    v4: bool,
-) -> Option<IpAddr> {
-    let local = |ip: &&IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let own = addresses.clone().find(local).filter(|_| !v4);
-    own.or_else(|| addresses.find(|ip| ip.is_ipv4() == v4)).copied()
 }

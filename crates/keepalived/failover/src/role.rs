@@ -1,319 +1,183 @@
-//! The failover role: one thread that owns the sockets, netlink and the timers, and never blocks on
-//! anything else.
+//! The event loop: one thread that owns the sockets, netlink and the timers, and never blocks on anything else.
 //!
-//! Each call of [`Role::turn`] handles inputs (first, so that after a suspend the kernel's changes and the
-//! adverts of others count before our own timers), then due timers, and then carries out the engine's
-//! outputs in this order: adverts, kernel changes, announcements, the rest.
+//! Each [turn](Role::turn) handles inputs, then due timers, then outputs. Inputs come first, so that after a suspend
+//! the kernel's changes and the peers' adverts count before our own timers.
+//!
+//! | module | job |
+//! |---|---|
+//! | `lifecycle` | start, reload and stop |
+//! | `inputs` | passes packets, commands, reports and requests to the engine and the parts |
+//! | `outputs` | executes the outputs of the engine, BFD, anycast and the handover core |
+//! | `reconcile` | brings the kernel and the state store up to date |
 
-pub(crate) mod inputs;
-pub(crate) mod lifecycle;
-pub(crate) mod outputs;
-pub(crate) mod reconcile;
+/// Borrows a [`View`](crate::view::View) of a role. Unlike a method, this leaves the parts free to be changed.
+macro_rules! view {
+    ($role:ident) => {
+        crate::view::View {
+            model: &$role.model,
+            plan: &$role.plan,
+            routers: &$role.routers,
+            engine: &$role.engine,
+            kernel: &$role.kernel,
+            events: &$role.events,
+        }
+    };
+}
 
-use std::collections::{HashMap, HashSet};
+mod inputs;
+mod lifecycle;
+mod outputs;
+mod reconcile;
+
 use std::io;
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use keepalived_conf::model::Model;
-use netlink::{Monitor, Netlink};
-use notify::resolve::Resolver;
-use role::{Frame, Inherited, StartError, failed, receive_buffer};
-use sys::arp::FrameSocket;
-use sys::caps::Capability;
-use sys::clock::{Clock, unix_now};
-use sys::event_loop::{EventLoop, Interest, Token};
-use vrrp::{Changes, Engine, Input, Now, Output, RouterId, Time};
+use role::Frame;
+use sys::event_loop::{EventLoop, Token};
+use vrrp::{Changes, Engine, Now, Output, RouterId, Time};
 
-use crate::adverts::Adverts;
-use crate::adverts::sockets::FIRST_TOKEN;
+use crate::adverts::{FIRST_TOKEN, Receivers, Senders};
 use crate::anycast::Anycast;
-use crate::bfd;
-use crate::bfd::Sessions;
-use crate::diagnosis::duplicates::Duplicates;
-use crate::diagnosis::firewall_check::Barriers;
-use crate::diagnosis::stalls::Stopwatch;
+use crate::bfd::{self, Bfd};
+use crate::diagnosis::{Duplicates, FirewallCheck, Stalls};
 use crate::firewall::Firewall;
-use crate::garp::Announcements;
+use crate::garp::Announcer;
 use crate::kernel::KernelState;
 use crate::leaving::Leaving;
+use crate::monitor::KernelMonitor;
 use crate::notifications::Notifications;
-use crate::plan::ids::Ids;
-use crate::plan::routers::Routers;
-use crate::plan::{self, Plan};
-use crate::scheduling::Tuning;
+use crate::plan::{Ids, Plan, Routers};
+use crate::scheduling::Scheduling;
 use crate::store::Store;
 use crate::sync_daemon::SyncDaemons;
-use crate::tracking::Trackers;
-use crate::tracking::delays::Interfaces;
-use crate::tracking::fitness::Fitness;
-use crate::tracking::linkbeat::Linkbeat;
+use crate::tracking::{Fitness, Links, Sources, Trackers};
 use crate::vmac::Devices;
 
 /// Event loop tokens of the role's own descriptors.
-pub(crate) const CHANNEL: Token = Token(1);
-pub(crate) const MONITOR: Token = Token(2);
-pub(crate) const SIGNALS: Token = Token(3);
-pub(crate) const FIREWALL: Token = Token(4);
+const CHANNEL: Token = Token(1);
+const MONITOR: Token = Token(2);
+const SIGNALS: Token = Token(3);
+const FIREWALL: Token = Token(4);
 
-/// Before a timer that is later than this, inputs are looked at once more.
+/// If a timer is later than this, inputs are read once more before it runs.
 const OVERDUE: Duration = Duration::from_millis(2);
-/// Interval of attempts while the channel to the supervisor is full.
-const SEND_AGAIN: Duration = Duration::from_millis(100);
+/// The retry interval while the channel to the supervisor is full.
+const SEND_RETRY: Duration = Duration::from_millis(100);
 
-/// More than there ever are: each client has one.
-const THREADS: u8 = 128;
-/// Enough for all clients and scripts, and the sockets of hundreds of interfaces.
-const DESCRIPTORS: u16 = 1024;
-
-/// What does not work without a capability.
-const REQUIRED: &[(Capability, &str)] = &[
-    (Capability::NetAdmin, "CAP_NET_ADMIN: addresses cannot be set"),
-    (Capability::NetRaw, "CAP_NET_RAW: no VRRP packet can be sent or received"),
-];
-
-/// The role.
+/// The failover role.
 pub struct Role {
-    pub(crate) frame: Frame,
-    pub(crate) model: Model,
-    pub(crate) plan: Plan,
-    pub(crate) ids: Ids,
-    pub(crate) engine: Engine,
-    pub(crate) kernel: KernelState,
-    pub(crate) monitor: Monitor,
-    pub(crate) interfaces: Interfaces,
-    /// What drivers say of their links.
-    pub(crate) linkbeat: Linkbeat,
-    pub(crate) devices: Devices,
-    pub(crate) firewall: Firewall,
-    /// Rules of others that drop adverts.
-    pub(crate) barriers: Barriers,
-    pub(crate) duplicates: Duplicates,
-    pub(crate) routers: Routers,
-    pub(crate) adverts: Adverts,
-    pub(crate) sessions: Sessions,
-    pub(crate) announcements: Announcements,
-    pub(crate) notifications: Notifications,
-    /// Addresses that leave this node, and forwarding for other nodes.
-    pub(crate) leaving: Leaving,
-    pub(crate) anycast: Anycast,
-    pub(crate) trackers: Trackers,
-    pub(crate) fitness: Fitness,
-    /// What the engine is about to be told, during [`Role::together`].
-    pub(crate) gathered: Option<Changes>,
-    pub(crate) store: Store,
-    pub(crate) events: EventLoop,
-    pub(crate) timers: Timers,
-    /// When the machine booted by its wall clock, in seconds: it changes when the clock is set.
-    pub(crate) booted: Option<f64>,
-    stopwatch: Stopwatch,
-    /// Outputs of a resumed engine that are not carried out yet; its adverts are already sent.
-    pub(crate) begun: Vec<Output>,
-    /// What was done to the addresses of routers, until `-D` has logged it after their transitions.
-    pub(crate) details: Vec<(RouterId, &'static str)>,
-    pub(crate) stopped: bool,
-    pub(crate) tuning: Tuning,
-    /// `lvs_sync_daemon`
-    pub(crate) sync_daemons: SyncDaemons,
+    frame: Frame,
+    model: Model,
+    plan: Plan,
+    ids: Ids,
+    routers: Routers,
+    engine: Engine,
+
+    kernel: KernelState,
+    monitor: KernelMonitor,
+    devices: Devices,
+    firewall: Firewall,
+    receivers: Receivers,
+    senders: Senders,
+    bfd: Bfd,
+    announcer: Announcer,
+    trackers: Trackers,
+    links: Links,
+    sources: Sources,
+    fitness: Fitness,
+    notifications: Notifications,
+    leaving: Leaving,
+    anycast: Anycast,
+    stalls: Stalls,
+    firewall_check: FirewallCheck,
+    duplicates: Duplicates,
+    store: Store,
+    scheduling: Scheduling,
+    sync_daemons: SyncDaemons,
+
+    events: EventLoop,
+    timers: Timers,
+    /// The changes for the engine that [`Role::batch`] is collecting.
+    batch: Option<Changes>,
+    /// Outputs that were taken from the engine, but are not executed yet.
+    deferred: Vec<Output>,
+    /// The actions on routers' objects that `-D` logs after their transitions.
+    unlogged: Vec<(RouterId, &'static str)>,
+    /// The engine has stopped.
+    stopped: bool,
 }
 
-/// The role's own timers.
+/// The timers that belong to no part.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
+struct Timers {
     /// When VRRP starts (`vrrp_startup_delay`); `None` once it has.
-    pub(crate) begin: Option<Time>,
+    start: Option<Time>,
     /// When memory used by a transition is returned to the kernel.
-    pub(crate) trim: Option<Time>,
-    /// Until when a planned stop waits for the scripts of STOP.
-    pub(crate) resign: Option<Time>,
-    /// Deadline for a successor during a planned stop.
-    pub(crate) stop: Option<Time>,
-    /// Until when a MASTER keeps a source address that is gone.
-    pub(crate) source: Option<Time>,
-    /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
-    /// Postponed kernel settings are tried again then too, and `disable_ipv6` of our interfaces is looked at.
-    pub(crate) path_filter: Option<Time>,
-    /// When routers announce their addresses, because an interface has another hardware address.
-    pub(crate) new_mac: HashMap<RouterId, Time>,
-    /// When scripts are told MASTER again, because somebody has removed these addresses.
-    pub(crate) lost: HashMap<RouterId, (Time, HashSet<IpAddr>)>,
-}
-
-impl Timers {
-    fn poll_timeout(&self) -> Option<Time> {
-        let timers = [self.begin, self.trim, self.resign, self.stop, self.source, self.path_filter];
-        let later = self.new_mac.values().copied().chain(self.lost.values().map(|(at, _)| *at));
-        timers.into_iter().flatten().chain(later).min()
-    }
+    trim: Option<Time>,
+    /// Until when a planned stop waits for the STOP scripts.
+    resign: Option<Time>,
+    /// Until when a planned stop waits for a successor.
+    stop: Option<Time>,
 }
 
 impl Role {
-    /// Initialises the role; nothing is sent yet.
-    ///
-    /// # Errors
-    /// The configuration or the kernel prevents the role from working.
-    pub fn new(inherited: Inherited) -> Result<Self, StartError> {
-        let Inherited { launch, configuration, channel, store } = inherited;
-        sys::memory::separate_heaps(THREADS);
-        sys::limits::reserve_descriptors(&configuration, DESCRIPTORS);
-        let mut model = crate::load::model(&configuration).map_err(StartError::Configuration)?;
-        let mut more = vec![Capability::SysPtrace];
-        // `lvs_sync_daemon`, which a reload may bring, runs in that namespace.
-        more.extend(model.global.ipvs_namespace().map(|_| Capability::SysAdmin));
-        role::drop_capabilities(&more, REQUIRED);
-        let (store, found) = Store::open(store).map_err(failed("state store"))?;
-        let events = EventLoop::new(Clock::Boottime).map_err(failed("event loop"))?;
-        let waker = events.waker();
-        let mut frame = Frame::new(launch, channel, Arc::new(move || waker.wake()))
-            .map_err(failed("signals"))?;
-        frame.reload_refused.clone_from(&store.kept().reload_refused);
-        // After a release, scripts are told of the stop alone.
-        if !frame.launch.release {
-            frame.backlog = found.backlog;
-        }
-        events.register(frame.channel(), CHANNEL, Interest::Readable).map_err(failed("channel"))?;
-        events.register(frame.signals(), SIGNALS, Interest::Readable).map_err(failed("signals"))?;
-        // Open the monitor first, so that changes during the dump are not lost.
-        let buffers = &model.global.buffers;
-        let monitor = Monitor::with(plan::monitored(&model), receive_buffer(&buffers.vrrp_monitor))
-            .map_err(failed("netlink"))?;
-        events.register(&monitor, MONITOR, Interest::Readable).map_err(failed("monitor"))?;
-        let netlink =
-            Netlink::with(receive_buffer(&buffers.vrrp_command)).map_err(failed("netlink"))?;
-        let kernel = KernelState::new(Box::new(netlink));
-        let mut kernel = kernel.map_err(failed("netlink"))?;
-        let frames = FrameSocket::open().map_err(failed("packet socket"))?;
-        let mut devices = Devices::default();
-        devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
-        devices.replaced_filter = store.kept().replaced_filter;
-        devices.refused_ipv6.clone_from(&store.kept().refused_ipv6);
-        if found.earlier {
-            kernel.inherit(&store.kept().unmarked);
-            kernel.inherit_hop_interfaces(store.kept().ways.clone());
-        }
-        devices.prepare(&mut model, &mut kernel);
-        if !frame.launch.release {
-            devices.create(&model, &mut kernel);
-        }
-        let mut ids = Ids::default();
-        // Virtual addresses must be known before source addresses are selected; ids follow below.
-        kernel.note_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
-        let resolver = Resolver::new(&model, &model.outside);
-        let mut plan = plan::plan(&model, &mut ids, &kernel, &resolver);
-        let now = now(&events);
-        let engine_config = std::mem::take(&mut plan.engine);
-        // A resumed engine would start its routers at once.
-        let begin = store.kept().begins.filter(|at| now.mono < *at);
-        let engine = if found.routers.is_empty() || begin.is_some() {
-            Engine::new(engine_config, now)
-        } else {
-            Engine::resume(engine_config, &found.routers, now)
-        };
-        let mut interfaces = Interfaces::default();
-        interfaces.watch(plan.interfaces.iter().map(|(n, _)| n.clone()), plan.delays.clone());
-        let mut role = Self {
-            routers: Routers::of(&engine),
-            ids,
-            engine,
-            kernel,
-            monitor,
-            interfaces,
-            linkbeat: Linkbeat::default(),
-            devices,
-            firewall: Firewall::default(),
-            barriers: Barriers::default(),
-            duplicates: Duplicates::resume(&store.kept().suspects, now.mono),
-            adverts: Adverts::new(),
-            sessions: Sessions::new(found.sessions),
-            announcements: Announcements::new(frames),
-            notifications: Notifications::default(),
-            leaving: Leaving::new(&events.waker()),
-            anycast: Anycast::resume(&store.kept().announcements),
-            trackers: Trackers::default(),
-            fitness: Fitness::default(),
-            gathered: None,
-            store,
-            events,
-            timers: Timers { begin, ..Timers::default() },
-            booted: None,
-            stopwatch: Stopwatch::default(),
-            begun: Vec::new(),
-            details: Vec::new(),
-            stopped: false,
-            tuning: Tuning::default(),
-            sync_daemons: SyncDaemons::default(),
-            plan,
-            model,
-            frame,
-        };
-        role.define_objects();
-        role.recall_trackers(found.trackers);
-        Ok(role)
-    }
-
     /// Runs until the role stops.
     ///
     /// # Errors
     /// The event loop failed, or there is no thread for scripts and trackers.
     pub fn run(mut self) -> io::Result<()> {
         if self.frame.launch.release {
-            self.start_journal();
-            self.release_everything();
-            self.frame.end_threads();
-            self.sync_daemons.await_end();
+            self.release();
             return Ok(());
         }
-        self.begin().map_err(io::Error::other)?;
+        self.start().map_err(io::Error::other)?;
         let mut ready = Vec::new();
-        while !self.stopped || self.leaving.core.is_busy() || self.anycast.is_draining() {
+        while !self.stopped || self.leaving.is_busy() || self.anycast.is_draining() {
             self.turn(&mut ready)?;
         }
         self.finish();
         Ok(())
     }
 
-    pub(crate) fn now(&self) -> Now {
-        now(&self.events)
+    fn now(&self) -> Now {
+        crate::view::now(&self.events)
     }
 
-    // ---- a turn -----------------------------------------------------------------------------
-
     fn turn(&mut self, ready: &mut Vec<Token>) -> io::Result<()> {
-        if self.devices.has_postponed() && self.timers.path_filter.is_none() {
-            self.check_path_filters_soon();
+        if self.devices.needs_check() {
+            self.devices.schedule_check(&self.model, self.now().mono);
         }
-        let again = (!self.frame.send_waiting()).then(|| self.now().mono + SEND_AGAIN);
-        let deadline = self.poll_timeout().into_iter().chain(again).min().map(Time::nanos);
-        let ours = self.events.now();
-        if let Some(lost) = self.stopwatch.stop(Time(ours), sys::clock::used) {
-            self.notice_standstill(lost);
-        }
+        let retry = (!self.frame.send_waiting()).then(|| self.now().mono + SEND_RETRY);
+        let deadline = self.poll_timeout().into_iter().chain(retry).min().map(Time::nanos);
+        let idle_since = self.events.now();
+        self.stalls.end_turn(Time(idle_since), &self.plan, &mut self.frame);
+
         let woken = self.events.wait(deadline, ready)?;
-        self.stopwatch.start(Time(woken.now), sys::clock::used);
-        if let Some(due) = deadline {
-            // The time of the last turn is judged above.
-            let late = Duration::from_nanos(woken.now.saturating_sub(due.max(ours)));
-            self.sessions.hearing.record_wakeup(late, Time(woken.now));
-            self.notice_standstill(late);
-        }
+        // A delay during the previous turn is reported above.
+        let late = deadline.map_or(0, |due| woken.now.saturating_sub(due.max(idle_since)));
+        let late = Duration::from_nanos(late);
+        self.stalls.start_turn(Time(woken.now), late, &self.plan, &mut self.frame);
+        self.bfd.record_wakeup(late, Time(woken.now));
+
         self.handle_inputs(ready, woken.waker);
         if let Some(late) = woken.late {
-            self.tuning.handle_late_timer(late);
+            self.scheduling.handle_late_timer(late);
         }
-        // What has arrived during long work, or a standstill in it, counts before the timers.
+        // Inputs that arrived during long work or a stall count before the timers.
         if deadline.is_some_and(|due| Time(self.events.now()) > Time(due) + OVERDUE) {
             let woken = self.events.wait(deadline, ready)?;
             self.handle_inputs(ready, woken.waker);
         }
+
         let now = self.now();
-        self.notice_clock(now);
-        self.log_fitness();
-        self.timers(now);
-        self.carry_out();
+        self.stalls.check_clock(now, &mut self.frame);
+        self.fitness.log_change(&self.engine, &self.trackers, &mut self.frame);
+        self.handle_timeout(now);
+        self.run_engine_outputs();
         self.advance_handover();
-        self.keep_news();
-        // Last: what runs after it is mapped again, and stays until the next transition.
+        self.save_turn();
+        // This is last, because code that runs after it is mapped again, and stays until the next transition.
         if self.timers.trim.take_if(|at| *at <= now.mono).is_some() {
             sys::memory::give_back();
         }
@@ -321,36 +185,27 @@ impl Role {
     }
 
     fn handle_inputs(&mut self, ready: &[Token], has_reports: bool) {
-        // A MASTER that has lost a link or its address must not answer an advert and draw the clients to itself.
+        // A MASTER that has lost a link or its address must not respond to an advert, which would attract the clients.
         if ready.contains(&MONITOR) {
             self.handle_netlink_events();
         }
-        // Nor one that has lost a session, after a standstill: both would yield, each to an advert of the other.
+        // Nor must one that has lost a BFD session in a stall: both nodes would yield, each to the other's advert.
         for &Token(token) in ready.iter().filter(|it| bfd::TOKENS.contains(&it.0)) {
-            self.receive_sessions(token);
+            self.receive_bfd(token);
         }
         for &token in ready {
             match token {
-                CHANNEL | SIGNALS => self.handle_orders(),
+                CHANNEL | SIGNALS => self.handle_commands(),
                 FIREWALL => self.handle_firewall_change(),
-                Token(token) if token >= FIRST_TOKEN => self.receive_packets(token),
+                Token(token) if token >= FIRST_TOKEN => self.receive_adverts(token),
                 _ => {}
             }
         }
-        self.receive_quiet_sessions();
+        for token in self.bfd.polled_tokens() {
+            self.receive_bfd(token);
+        }
         if has_reports {
-            let reports = self.frame.tracker_reports();
-            // `notify_stop` may end what is tracked, and a FAULT would cut its time short.
-            if self.timers.resign.is_none() {
-                self.together(|role| reports.iter().for_each(|it| role.tracker_report(it)));
-            }
-            for report in self.frame.failover_reports() {
-                self.worker_report(report);
-            }
-            self.firewall_was_seen();
-            self.suspects_were_asked();
-            self.links_were_told();
-            self.receive_handover_reports();
+            self.handle_thread_reports();
             self.handle_clients();
         }
     }
@@ -359,94 +214,79 @@ impl Role {
         if self.kernel.has_work() {
             return Some(self.now().mono);
         }
-        [
+        let Timers { start, trim, resign, stop } = self.timers;
+        let parts = [
             self.engine.poll_timeout(),
-            self.announcements.poll_timeout(),
-            self.interfaces.poll_timeout(),
             self.kernel.poll_timeout(),
-            self.timers.poll_timeout(),
-            self.leaving.core.poll_timeout(),
+            self.devices.poll_timeout(),
+            self.announcer.poll_timeout(),
+            self.links.poll_timeout(),
+            self.sources.poll_timeout(),
+            self.bfd.poll_timeout(),
             self.anycast.poll_timeout(),
-            self.sessions.poll_timeout(),
-            self.barriers.poll_timeout(),
+            self.leaving.poll_timeout(),
+            self.notifications.poll_timeout(),
+            self.firewall_check.poll_timeout(),
             self.duplicates.poll_timeout(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        parts.into_iter().chain([start, trim, resign, stop]).flatten().min()
     }
 
-    fn timers(&mut self, now: Now) {
-        let due = |at: &mut Time| *at <= now.mono;
-        if self.timers.begin.take_if(due).is_some() {
+    fn handle_timeout(&mut self, now: Now) {
+        let mono = now.mono;
+        if self.timers.start.take_if(|at| *at <= mono).is_some() {
             self.start_engine();
         }
-        if self.timers.source.take_if(due).is_some() {
-            self.feed_sources_but_keep(false);
+        if let Some(sources) =
+            self.sources.handle_timeout(view!(self), &self.devices, &self.receivers, mono)
+        {
+            self.report_sources(sources);
         }
-        if self.timers.path_filter.take_if(due).is_some() && !self.stopped {
-            self.devices.retry_postponed();
-            // Not before: `all/rp_filter` cannot be read during a shortage either.
-            if !self.devices.has_postponed() {
-                self.devices.reset_rp_filters(&self.model, &self.kernel);
-                if self.devices.restore_ipv6() {
-                    self.feed_sources();
-                }
+        if self.devices.take_due_check(mono) && !self.stopped {
+            if self.devices.check_settings(&self.model, &self.kernel) {
+                self.update_sources();
             }
-            self.keep_devices();
+            self.save_devices();
         }
-        if self.timers.resign.is_some_and(|at| at <= now.mono || self.may_resign()) {
+        if self.timers.resign.is_some_and(|at| at <= mono || self.may_resign()) {
             self.resign();
         }
-        if self.timers.stop.take_if(due).is_some() && !self.stopped {
-            self.stop_in_time(now);
+        // Stop before the supervisor kills us (`child_wait_time`), even without a successor: a VRRPv3 interval may be
+        // up to 40 s.
+        if self.timers.stop.take_if(|at| *at <= mono).is_some() && !self.stopped {
+            self.engine.handle(vrrp::Input::Release, now);
         }
-        self.together(|role| {
-            for (name, up) in role.interfaces.due(now.mono) {
-                role.interface_is(&name, up);
+        self.batch(|role| {
+            for (name, is_up) in role.links.take_due(mono) {
+                role.report_link(&name, is_up);
             }
         });
-        if self.anycast.poll_timeout().is_some_and(|at| at <= now.mono) {
-            self.follow_anycast();
+        if self.anycast.poll_timeout().is_some_and(|at| at <= mono) {
+            self.update_anycast();
         }
-        self.retry_due();
-        self.session_timers();
-        self.look_again(now.mono);
-        if self.engine.poll_timeout().is_some_and(|at| at <= now.mono) {
+        self.retry_kernel_changes();
+        self.handle_bfd_timeout();
+        self.firewall_check.handle_timeout(view!(self), &self.frame, mono);
+        if self.engine.poll_timeout().is_some_and(|at| at <= mono) {
             self.engine.handle_timeout(now);
         }
-        for router in self.announcements.extra.due(now.mono) {
-            self.announce_extra(router);
+        self.announcer.handle_timeout(view!(self), mono);
+        if self.duplicates.handle_timeout(view!(self), &self.frame, mono) {
+            self.save_suspects();
         }
-        self.announce_new_macs(now.mono);
-        self.ask_suspects(now.mono);
-        self.follow_lost_addresses();
-        self.repeat_master(now);
+        self.handle_lost_addresses(now);
     }
 
-    fn receive_packets(&mut self, token: u64) {
-        // Limited, so that a flood on one socket does not delay the timers.
-        for _ in 0..8 {
-            let now = self.now();
-            let (engine, ids, kernel) = (&mut self.engine, &mut self.ids, &self.kernel);
-            let more = self.adverts.sockets.receive(token, |place, ifindex, datagram| {
-                let interface = match &place.interface {
-                    Some(name) => ids.interface(name),
-                    None => match kernel.link_at(ifindex) {
-                        Some(link) => ids.interface(&link.name),
-                        None => return,
-                    },
-                };
-                engine.handle(Input::Packet { interface, datagram }, now);
-            });
-            self.carry_out();
-            if !more {
-                break;
-            }
+    fn handle_bfd_timeout(&mut self) {
+        let now = self.now().mono;
+        self.bfd.handle_timeout(now);
+        if let Some(paths) = self.bfd.handle_watch_timeout(self.now().mono) {
+            self.feed_engine(paths);
+            self.scheduling.request_realtime();
         }
+        self.bfd.retry_sockets(view!(self), &mut self.frame, now);
+        self.run_bfd();
+        let reports = self.bfd.end_grace_periods(&self.plan, &mut self.frame, now);
+        self.batch(|role| reports.into_iter().for_each(|it| role.report_session(it)));
     }
-}
-
-pub(crate) fn now(events: &EventLoop) -> Now {
-    Now::new(Time(events.now()), unix_now())
 }

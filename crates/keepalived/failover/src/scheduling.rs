@@ -6,20 +6,23 @@ use keepalived_conf::model::Global;
 use keepalived_conf::model::global::ProcessTuning;
 use sys::sched;
 
+/// The lowest real-time priority, which already precedes every normal process.
+const BFD_PRIORITY: u8 = 1;
+
 /// `max_auto_priority`: raises the thread's real-time priority when timers are late.
 #[derive(Debug, Default)]
-pub(crate) struct Tuning {
+pub(crate) struct Scheduling {
     /// Maximum priority that late timers can cause; 0: none.
     max_priority: u8,
     /// `min_auto_priority_delay`.
     tolerated: Duration,
     /// What [`Self::apply`] has set.
     process: ProcessTuning,
-    /// The priority that [`Self::request_realtime`] was called with.
-    requested: Option<u8>,
+    /// [`Self::request_realtime`] was called.
+    is_requested: bool,
 }
 
-impl Tuning {
+impl Scheduling {
     /// Applies the configured scheduling to the calling thread, at the start and at each reload.
     pub(crate) fn apply(&mut self, global: &Global) {
         self.max_priority = u8::try_from(global.max_auto_priority).unwrap_or(0);
@@ -35,19 +38,19 @@ impl Tuning {
         self.process.rt_priority = sched::realtime();
         role::apply_scheduling(&self.process, &process, "vrrp");
         self.process = process;
-        if let Some(priority) = self.requested.take() {
-            self.request_realtime(priority);
+        if std::mem::take(&mut self.is_requested) {
+            self.request_realtime();
         }
     }
 
-    /// Sets this real-time priority, because timers of tens of milliseconds now matter. It has no effect if the thread
+    /// Sets a real-time priority for BFD, because timers of tens of milliseconds now matter. It has no effect if the thread
     /// already has one, lacks the permission, or the configuration conflicts with it.
-    pub(crate) fn request_realtime(&mut self, priority: u8) {
+    pub(crate) fn request_realtime(&mut self) {
         let is_unwanted = self.process.nice > 0 || self.process.rlimit_rttime.is_some();
-        if self.requested.replace(priority).is_none()
+        if !std::mem::replace(&mut self.is_requested, true)
             && !is_unwanted
             && sched::realtime().is_none()
-            && let Err(error) = sched::set_realtime(priority)
+            && let Err(error) = sched::set_realtime(BFD_PRIORITY)
         {
             log::debug!("no real-time priority: {error}");
         }

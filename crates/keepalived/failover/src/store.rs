@@ -17,10 +17,11 @@ use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmi
 
 use crate::anycast::InstanceState;
 use crate::bfd::SavedSession;
-use crate::diagnosis::duplicates::Suspect;
+use crate::diagnosis::Suspect;
 use crate::kernel::HopInterfaces;
-use crate::plan::routers::Routers;
+use crate::plan::Routers;
 use crate::tracking::SavedTrackers;
+use crate::vmac::SavedDevices;
 
 const GENERAL: Section = 0;
 const TRACKERS: Section = 1;
@@ -76,7 +77,7 @@ pub(crate) struct GeneralData {
 #[derive(Debug, Default)]
 pub(crate) struct PreviousData {
     /// Whether there was a previous process.
-    pub(crate) earlier: bool,
+    pub(crate) exists: bool,
     pub(crate) routers: Vec<SavedRouter>,
     pub(crate) trackers: SavedTrackers,
     pub(crate) sessions: Vec<SavedSession>,
@@ -86,7 +87,7 @@ pub(crate) struct PreviousData {
 #[derive(Debug)]
 pub(crate) struct Store {
     store: role::Store,
-    kept: GeneralData,
+    general: GeneralData,
     /// The location of the earlier processes' records.
     earlier: Earlier,
     /// Adverts sent since routers with authentication were saved.
@@ -102,23 +103,23 @@ impl Store {
     /// The store has a later format version, or writing failed: out of memory.
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
-        let kept = all(&earlier, GENERAL).next();
+        let general = all(&earlier, GENERAL).next();
         let trackers: SavedTrackers = all(&earlier, TRACKERS).next().unwrap_or_default();
         let mut routers = routers_of(&earlier);
         refresh_trackers(&mut routers, &trackers);
         let previous = PreviousData {
-            earlier: kept.is_some(),
+            exists: general.is_some(),
             routers,
             trackers,
             sessions: all(&earlier, SESSIONS).next().unwrap_or_default(),
             backlog: Backlog::of(&earlier),
         };
-        let kept = kept.unwrap_or_default();
-        Ok((Self { store, kept, earlier, unsaved_adverts: 0, former: None }, previous))
+        let general = general.unwrap_or_default();
+        Ok((Self { store, general, earlier, unsaved_adverts: 0, former: None }, previous))
     }
 
     /// Saves routers by their index in the configuration.
-    pub(crate) fn put_routers(&mut self, routers: impl IntoIterator<Item = (usize, SavedRouter)>) {
+    fn put_routers(&mut self, routers: impl IntoIterator<Item = (usize, SavedRouter)>) {
         self.put(ROUTERS, routers.into_iter().map(|(index, router)| (index as u32, router)));
     }
 
@@ -159,7 +160,7 @@ impl Store {
                 let auth = engine.config(*id).map(|config| &config.auth);
                 matches!(auth, Some(vrrp::Auth::Ah(_) | vrrp::Auth::Hmac(_)))
             };
-            changed.extend(routers.ids.iter().copied().filter(numbered));
+            changed.extend(routers.ids().filter(numbered));
         }
         if !changed.is_empty() {
             let former = self.former.take();
@@ -177,10 +178,10 @@ impl Store {
     /// Saves all routers, after a start or reload.
     pub(crate) fn put_all(&mut self, engine: &Engine, routers: &Routers) {
         self.former = None;
-        self.store.truncate(ROUTERS, routers.ids.len() as u32);
+        self.store.truncate(ROUTERS, routers.ids().len() as u32);
         // The indexes may have changed.
         self.store.truncate(ADVERTS, 0);
-        self.put_routers(saved(routers.ids.iter().copied(), engine, routers));
+        self.put_routers(saved(routers.ids(), engine, routers));
     }
 
     /// Saves the states of all tracked objects.
@@ -211,18 +212,36 @@ impl Store {
         self.add_records(&records.after(records.last_number().saturating_sub(MAX_RECORDS)));
     }
 
-    /// Changes the general data.
-    pub(crate) fn update(&mut self, change: impl FnOnce(&mut GeneralData)) {
-        let mut kept = self.kept.clone();
-        change(&mut kept);
-        if self.kept != kept {
-            self.put(GENERAL, [(0, &kept)]);
-            self.kept = kept;
+    pub(crate) fn put_devices(&mut self, devices: SavedDevices) {
+        self.update(|general| {
+            general.interfaces = devices.interfaces;
+            general.sysctls = devices.sysctls;
+            general.replaced_filter = devices.replaced_filter;
+            general.refused_ipv6 = devices.refused_ipv6;
+        });
+    }
+
+    pub(crate) fn devices(&self) -> SavedDevices {
+        SavedDevices {
+            interfaces: self.general.interfaces.clone(),
+            sysctls: self.general.sysctls.clone(),
+            replaced_filter: self.general.replaced_filter,
+            refused_ipv6: self.general.refused_ipv6.clone(),
         }
     }
 
-    pub(crate) fn kept(&self) -> &GeneralData {
-        &self.kept
+    /// Changes the general data.
+    pub(crate) fn update(&mut self, change: impl FnOnce(&mut GeneralData)) {
+        let mut general = self.general.clone();
+        change(&mut general);
+        if self.general != general {
+            self.put(GENERAL, [(0, &general)]);
+            self.general = general;
+        }
+    }
+
+    pub(crate) fn general(&self) -> &GeneralData {
+        &self.general
     }
 
     /// The latest records of earlier processes, oldest first; only once. There may be thousands: do
@@ -359,18 +378,18 @@ mod tests {
     fn next_process_reads_what_was_saved() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, previous) = Store::open(file.try_clone().unwrap()).unwrap();
-        assert!(!previous.earlier && previous.routers.is_empty());
+        assert!(!previous.exists && previous.routers.is_empty());
         let routers =
             [router(1, State::Master), router(2, State::Backup), router(3, State::Backup)];
         store.put_routers(routers.into_iter().enumerate());
         store.store.truncate(ROUTERS, 2);
         store.put_routers([(0, router(1, State::Init))]);
-        store.update(|kept| {
-            kept.generation = 3;
-            kept.fifos.push("/run/fifo".into());
+        store.update(|general| {
+            general.generation = 3;
+            general.fifos.push("/run/fifo".into());
         });
         let (store, previous) = Store::open(file).unwrap();
-        assert_eq!((store.kept().generation, store.kept().fifos.len()), (3, 1));
+        assert_eq!((store.general().generation, store.general().fifos.len()), (3, 1));
         assert_eq!(previous.routers, [router(1, State::Init), router(2, State::Backup)]);
     }
 
@@ -459,10 +478,10 @@ mod tests {
         let (store, previous) = Store::open(file).unwrap();
         let routers: Vec<_> = previous.routers.iter().map(|it| (&*it.name, it.state)).collect();
         assert_eq!(routers, [("WEB", State::Backup)]);
-        let drain = &json!(store.kept.drains)["drains"][0];
+        let drain = &json!(store.general.drains)["drains"][0];
         assert_eq!(drain["endpoints"][0]["ip"], "198.51.100.100");
         assert_eq!(drain["progress"]["successor"], "198.51.100.12");
-        assert_eq!(json!([store.kept]), all::<Value>(&raw, GENERAL).collect::<Value>());
+        assert_eq!(json!([store.general]), all::<Value>(&raw, GENERAL).collect::<Value>());
     }
 
     #[test]
@@ -475,7 +494,7 @@ mod tests {
         let stored = |section| all::<Value>(&raw, section).collect::<Value>();
         let (mut store, previous) = Store::open(file).unwrap();
         let routers: Vec<_> = previous.routers.iter().map(|it| (&*it.name, it.state)).collect();
-        assert_eq!((store.kept.generation, routers), (2, vec![("WEB", State::Master)]));
+        assert_eq!((store.general.generation, routers), (2, vec![("WEB", State::Master)]));
         let records = store.records();
         assert_eq!((previous.trackers.len(), previous.sessions.len(), records.len()), (4, 1, 15));
 
@@ -483,7 +502,7 @@ mod tests {
         let mut routers = stored(ROUTERS);
         routers[0]["last_advert"] = stored(ADVERTS)[0][1].clone();
         assert_eq!(json!(previous.routers), routers);
-        assert_eq!(json!([store.kept]), stored(GENERAL));
+        assert_eq!(json!([store.general]), stored(GENERAL));
         assert_eq!(json!([previous.trackers]), stored(TRACKERS));
         assert_eq!(json!([previous.sessions]), stored(SESSIONS));
         assert_eq!(json!(records), stored(RECORDS));

@@ -16,8 +16,7 @@ use netlink::ReceiveBuffer;
 use netlink::ipvs::{
     Ipvs, IpvsKernel, OpenError, Request, SyncDaemon, SyncInterface, SyncRole, plan_daemons,
 };
-
-use crate::role::Role;
+use vrrp::Engine;
 
 /// Interval for checking a running daemon, which others may stop, and its interface.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -87,12 +86,13 @@ impl SyncDaemons {
         Some(format!("lvs_sync_daemon is not running: {}", shared_error.lines().next()?))
     }
 
-    /// The instance to follow, if any.
-    fn instance(&self) -> Option<&str> {
-        self.settings.as_ref().map(|settings| settings.instance.as_str())
+    /// Updates the daemons after a state change of their instance.
+    pub(crate) fn update(&mut self, engine: &Engine) {
+        let Some(settings) = &self.settings else { return };
+        self.follow(engine.find(&settings.instance).is_some_and(|router| engine.holds(router)));
     }
 
-    /// The instance has become MASTER, or is no longer.
+    /// Selects the daemon for MASTER if the instance `holds` its addresses, and else the one for BACKUP.
     fn follow(&mut self, holds: bool) {
         let Some(settings) = &self.settings else { return };
         let role = if holds { SyncRole::Master } else { SyncRole::Backup };
@@ -133,19 +133,6 @@ impl SyncDaemons {
     fn detach(&mut self) {
         self.thread = None;
         self.last_sent = None;
-    }
-}
-
-impl Role {
-    /// Updates the daemons after a state change of their instance.
-    pub(crate) fn follow_sync_daemon(&mut self) {
-        // When stopping, none is started any more.
-        if self.frame.is_stopping() {
-            return;
-        }
-        let Some(name) = self.sync_daemons.instance() else { return };
-        let holds = self.engine.find(name).is_some_and(|router| self.engine.holds(router));
-        self.sync_daemons.follow(holds);
     }
 }
 

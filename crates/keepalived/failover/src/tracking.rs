@@ -1,8 +1,14 @@
-//! The last known state of tracked objects: interfaces, scripts, files, processes, BFD sessions.
+//! The inputs of the election: tracked objects, interfaces, source addresses and the node's fitness.
+//!
+//! [`Trackers`] has the last known state of every tracked object. The other parts, and BFD, turn what they see into
+//! [`Observation`]s, which the role records there and passes to the engine.
 
-pub(crate) mod delays;
-pub(crate) mod fitness;
-pub(crate) mod linkbeat;
+mod delays;
+mod fitness;
+mod linkbeat;
+mod links;
+mod sources;
+mod worker;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -13,6 +19,9 @@ use notify::settings::{ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use serde::{Deserialize, Serialize};
 use vrrp::{Family, TrackKind, TrackerState};
 
+pub(crate) use self::fitness::Fitness;
+pub(crate) use self::links::Links;
+pub(crate) use self::sources::{Sources, accept_virtual_source};
 use crate::plan::Plan;
 
 /// The last state of a tracked object.
@@ -38,10 +47,20 @@ pub(crate) struct TrackerStatus {
 /// A result for a tracked object.
 #[derive(Debug)]
 pub(crate) struct Observation {
+    pub(crate) kind: TrackKind,
+    pub(crate) name: String,
     pub(crate) state: TrackerState,
-    pub(crate) detail: String,
+    detail: String,
     /// It is down because the proxy was stopped on purpose.
-    pub(crate) is_stopped: bool,
+    is_stopped: bool,
+    /// A running proxy cannot serve this part. That is remembered while the part is down for any reason.
+    is_unservable: bool,
+}
+
+impl Observation {
+    pub(crate) fn new(kind: TrackKind, name: &str, state: TrackerState, detail: String) -> Self {
+        Self { kind, name: name.to_owned(), state, detail, is_stopped: false, is_unservable: false }
+    }
 }
 
 /// Microseconds for which changes are counted.
@@ -88,18 +107,14 @@ impl Trackers {
 
     /// Sets the state of an object. A planned stop (`is_stopped`) is no failure. Neither it nor an unknown state, as
     /// after a BFD neighbour's clean stop, counts as a change.
-    pub(crate) fn set(
-        &mut self,
-        kind: TrackKind,
-        name: &str,
-        Observation { state, detail, is_stopped }: Observation,
-        now: Timestamp,
-    ) {
-        let key = (kind, name.to_owned());
+    pub(crate) fn set(&mut self, observation: Observation, now: Timestamp) {
+        let Observation { kind, name, state, detail, is_stopped, is_unservable } = observation;
+        let key = (kind, name);
         let old = self.statuses.remove(&key);
         let same = old.as_ref().filter(|old| old.state == state).map(|old| old.since);
         let is_first = old.as_ref().is_none_or(|old| old.state == TrackerState::Unknown);
-        let is_doubted = same.is_some() && old.as_ref().is_some_and(|old| old.is_doubted);
+        let is_doubted =
+            is_unservable || same.is_some() && old.as_ref().is_some_and(|old| old.is_doubted);
         let was_planned = old.as_ref().is_some_and(|old| old.is_change_planned);
         let is_change_planned = if same.is_some() { was_planned } else { is_stopped };
         let (failure, mut changes) = old.map(|old| (old.failure, old.changes)).unwrap_or_default();
@@ -125,15 +140,7 @@ impl Trackers {
         self.unsaved = true;
     }
 
-    /// Records that a running proxy cannot serve this part. The mark lasts while the part is down for any reason.
-    pub(crate) fn mark_unservable(&mut self, part: &str) {
-        if let Some(status) = self.statuses.get_mut(&(TrackKind::Proxy, part.to_owned())) {
-            status.is_doubted = true;
-            self.unsaved = true;
-        }
-    }
-
-    /// The names of the parts that [`Self::mark_unservable`] has marked.
+    /// The parts that a running proxy could not serve, and that have been down since.
     pub(crate) fn unservable_parts(&self) -> HashSet<String> {
         let marked = self.iter().filter(|(_, _, status)| status.is_doubted);
         marked.map(|(_, name, _)| name.to_owned()).collect()
@@ -149,8 +156,13 @@ impl Trackers {
         self.outputs.get(name).filter(|_| kind == TrackKind::Script).cloned().unwrap_or_default()
     }
 
-    /// At a reload, a renamed script, file or process keeps its state until its first result.
-    pub(crate) fn follow_renamed(&mut self, [old, new]: [&WorkerConfig; 2], models: [&Model; 2]) {
+    /// Carries states over a reload. A renamed script, file or process keeps its state until its first result. Returns
+    /// the result of [`Self::forget_redefined`].
+    pub(crate) fn reload(
+        &mut self,
+        [old, new]: [&WorkerConfig; 2],
+        models: [&Model; 2],
+    ) -> HashSet<String> {
         self.follow_renamed_scripts([&old.scripts, &new.scripts], models);
         let files = [&*old.files, &new.files];
         self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);
@@ -158,12 +170,13 @@ impl Trackers {
             *a == TrackProcess { name: a.name.clone(), ..b.clone() }
         };
         self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
+        self.forget_redefined([old, new], models)
     }
 
     /// At a reload, a redefined script, file or process keeps its state until its first result, unless that state would
     /// now mean something else. Then it is reset, as for a new object. Returns the names of the reset scripts, whose
     /// states the worker must forget too.
-    pub(crate) fn forget_redefined(
+    fn forget_redefined(
         &mut self,
         [old, new]: [&WorkerConfig; 2],
         models: [&Model; 2],
@@ -261,6 +274,10 @@ impl Trackers {
         self.statuses.get(&(kind, name.to_owned()))
     }
 
+    pub(crate) fn state(&self, kind: TrackKind, name: &str) -> Option<TrackerState> {
+        self.get(kind, name).map(|status| status.state)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TrackKind, &str, &TrackerStatus)> {
         self.statuses.iter().map(|((kind, name), status)| (*kind, name.as_str(), status))
     }
@@ -341,8 +358,8 @@ mod tests {
 
     use super::*;
 
-    fn observed(state: TrackerState) -> Observation {
-        Observation { state, detail: format!("{state:?}"), is_stopped: false }
+    fn observed(kind: TrackKind, name: &str, state: TrackerState) -> Observation {
+        Observation::new(kind, name, state, format!("{state:?}"))
     }
 
     #[test]
@@ -352,8 +369,9 @@ mod tests {
         let after = |results: &[(TrackerState, bool)]| {
             let mut trackers = Trackers::default();
             for &(state, is_stopped) in [(Up, false)].iter().chain(results) {
-                let observation = Observation { is_stopped, ..observed(state) };
-                trackers.set(TrackKind::Proxy, "haproxy", observation, now);
+                let observation =
+                    Observation { is_stopped, ..observed(TrackKind::Proxy, "haproxy", state) };
+                trackers.set(observation, now);
                 trackers = Trackers::resume(trackers.take_unsaved().unwrap());
             }
             let status = trackers.get(TrackKind::Proxy, "haproxy").unwrap();
@@ -387,7 +405,7 @@ mod tests {
             ("/run/b", "reverse", TrackerState::Unknown),
         ] {
             let mut trackers = Trackers::default();
-            trackers.set(TrackKind::File, "f", observed(known), now);
+            trackers.set(observed(TrackKind::File, "f", known), now);
             let models = [&model("/run/a", ""), &model(path, rule)];
             let workers = models.map(|it| WorkerConfig {
                 files: it.track_files.clone(),
@@ -403,12 +421,12 @@ mod tests {
         const PART: &str = "backend app";
         let now = role::timestamp(std::time::Duration::ZERO);
         let mut trackers = Trackers::default();
-        trackers.set(TrackKind::Proxy, PART, observed(TrackerState::Down), now);
-        trackers.mark_unservable(PART);
+        let down = observed(TrackKind::Proxy, PART, TrackerState::Down);
+        trackers.set(Observation { is_unservable: true, ..down }, now);
         for (state, is_doubted) in
             [(TrackerState::Down, true), (TrackerState::Up, false), (TrackerState::Down, false)]
         {
-            trackers.set(TrackKind::Proxy, PART, observed(state), now);
+            trackers.set(observed(TrackKind::Proxy, PART, state), now);
             trackers = Trackers::resume(trackers.take_unsaved().unwrap());
             assert_eq!(trackers.unservable_parts().contains(PART), is_doubted);
         }

@@ -6,16 +6,17 @@ mod names;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use keepalived_conf::model::Model;
 use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request};
-use vrrp::RouterId;
+use vrrp::{RouterId, Time};
 use wire::Family;
 
 pub use self::names::with_kept_names;
 use self::wanted::Device;
-pub(crate) use self::wanted::{is_on, wanted};
-use crate::kernel::{KernelState, Owner};
+pub(crate) use self::wanted::wanted;
+use crate::kernel::{KernelState, Owner, is_on};
 
 /// `disable_local_igmp`
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
@@ -23,6 +24,8 @@ const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
 const ALL_FILTER: &str = "net/ipv4/conf/all/rp_filter";
 /// Settings that the parent of an IPv4 VMAC needs.
 const PARENT_SETTINGS: [&str; 2] = ["arp_ignore", "arp_filter"];
+/// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
+const SYSCTL_RUN: Duration = Duration::from_millis(250);
 
 /// A change of a kernel setting.
 #[derive(Clone, Debug)]
@@ -33,6 +36,15 @@ struct Setting {
     restore: bool,
 }
 
+/// The fields of [`Devices`] that the next process needs, to remove interfaces and restore settings.
+#[derive(Debug, Default)]
+pub(crate) struct SavedDevices {
+    pub(crate) interfaces: Vec<String>,
+    pub(crate) sysctls: Vec<(String, String)>,
+    pub(crate) replaced_filter: Option<u32>,
+    pub(crate) refused_ipv6: BTreeMap<String, String>,
+}
+
 /// The interfaces that we created.
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
@@ -40,30 +52,47 @@ pub(crate) struct Devices {
     /// The interfaces on which this process has enabled IPv6, each with its parent.
     with_ipv6: HashMap<String, ipv6::Parent>,
     /// Those on which IPv6 stays off, with the error message: the kernel refuses, or the parent has lost it too.
-    pub(crate) refused_ipv6: BTreeMap<String, String>,
+    refused_ipv6: BTreeMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
     /// The highest `all/rp_filter` that we copied to other interfaces and that another program has replaced since.
-    pub(crate) replaced_filter: Option<u32>,
+    replaced_filter: Option<u32>,
     /// Settings that failed for lack of descriptors or memory.
     postponed: Vec<Setting>,
+    /// When [`Self::check_settings`] is due.
+    check_at: Option<Time>,
     /// Failures to create or remove interfaces.
     errors: Vec<String>,
     /// Whether `disable_local_igmp` is applied.
     is_igmp_off: bool,
-    /// The VMACs that ignore announcements, each with the router that waits for a successor; `None` if that was in an
+    /// The VMACs that ignore gratuitous ARP, each with the router that waits for a successor; `None` if that was in an
     /// earlier process.
     ignoring_garp: HashMap<String, Option<RouterId>>,
 }
 
 impl Devices {
-    /// Takes over what an earlier process has created, and the settings that it changed.
-    pub(crate) fn inherit(&mut self, created: &[String], changed: Vec<(String, String)>) {
-        self.created = created.iter().cloned().collect();
-        self.is_igmp_off = changed.iter().any(|(key, _)| key == LOCAL_IGMP);
-        self.changed = changed;
+    /// Takes over the interfaces that an earlier process created, and the settings that it changed.
+    pub(crate) fn resume(saved: SavedDevices) -> Self {
+        let SavedDevices { interfaces, sysctls, replaced_filter, refused_ipv6 } = saved;
+        Self {
+            created: interfaces.into_iter().collect(),
+            is_igmp_off: sysctls.iter().any(|(key, _)| key == LOCAL_IGMP),
+            changed: sysctls,
+            replaced_filter,
+            refused_ipv6,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn save(&self) -> SavedDevices {
+        SavedDevices {
+            interfaces: self.names(),
+            sysctls: self.changed.clone(),
+            replaced_filter: self.replaced_filter,
+            refused_ipv6: self.refused_ipv6.clone(),
+        }
     }
 
     /// Records a new interface. One that returns from another namespace still has its VMACs, but has lost its settings
@@ -397,18 +426,41 @@ impl Devices {
         self.postponed.len() < before
     }
 
-    /// Whether [`Self::retry_postponed`] has work.
-    pub(crate) fn has_postponed(&self) -> bool {
-        !self.postponed.is_empty()
+    /// Whether settings are postponed, and no check is scheduled that would retry them.
+    pub(crate) fn needs_check(&self) -> bool {
+        !self.postponed.is_empty() && self.check_at.is_none()
     }
 
-    /// Tries the postponed settings again, up to the first that fails.
-    pub(crate) fn retry_postponed(&mut self) {
+    /// Schedules [`Self::check_settings`]. It is delayed because `sysctl --system` may still be running, but only
+    /// briefly, because a BACKUP may receive no adverts meanwhile.
+    pub(crate) fn schedule_check(&mut self, model: &Model, now: Time) {
+        let intervals = model.vrrp.iter().map(|it| it.advert_interval);
+        self.check_at = Some(now + intervals.fold(SYSCTL_RUN, Duration::min));
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.check_at
+    }
+
+    /// Whether the scheduled check is due; `true` only once.
+    pub(crate) fn take_due_check(&mut self, now: Time) -> bool {
+        self.check_at.take_if(|at| *at <= now).is_some()
+    }
+
+    /// Retries postponed settings, and then checks `rp_filter` and `disable_ipv6`. Returns whether the results of
+    /// [`Self::ipv6_error`] have changed.
+    pub(crate) fn check_settings(&mut self, model: &Model, kernel: &KernelState) -> bool {
         while let Some(Setting { key, value, restore }) = self.postponed.first().cloned() {
             if !self.set(&key, &value, restore) {
-                return;
+                break;
             }
         }
+        // `all/rp_filter` cannot be read during a shortage either.
+        if !self.postponed.is_empty() {
+            return false;
+        }
+        self.reset_rp_filters(model, kernel);
+        self.restore_ipv6()
     }
 
     /// Writes an IPv4 setting of one of our interfaces, even if it has inherited that value. Until it is written, or
@@ -449,7 +501,7 @@ impl Devices {
         }
     }
 
-    /// Any VMAC may still ignore announcements: an earlier process may have been killed while it waited.
+    /// Any VMAC may still ignore gratuitous ARP: an earlier process may have been killed while it waited.
     pub(crate) fn assume_garp_ignored(&mut self, kernel: &KernelState) {
         let is_vmac = |link: &&Link| link.kind == LinkKind::Macvlan;
         for link in self.created.iter().filter_map(|name| kernel.link(name)).filter(is_vmac) {
@@ -473,13 +525,8 @@ impl Devices {
         self.set(&key, if ignores { "1" } else { "0" }, false);
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
+    fn names(&self) -> Vec<String> {
         self.created.iter().cloned().collect()
-    }
-
-    /// Changed kernel settings with their previous values.
-    pub(crate) fn changed(&self) -> &[(String, String)] {
-        &self.changed
     }
 
     /// Whether we created an interface.
@@ -616,9 +663,10 @@ mod tests {
 
     /// Settings do not go to a `FakeKernel` but to /proc/sys, where the machine's own `eth0` is. So the test's thread
     /// gets a network namespace. An ordinary user gets none, and cannot write settings either.
-    pub(super) fn isolated() -> Devices {
+    pub(super) fn isolated(created: &[&str]) -> Devices {
         let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET);
-        Devices::default()
+        let interfaces = created.iter().map(|&it| it.to_owned()).collect();
+        Devices::resume(SavedDevices { interfaces, ..SavedDevices::default() })
     }
 
     #[test]
@@ -628,8 +676,7 @@ mod tests {
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(1))).unwrap();
-        let mut devices = isolated();
-        devices.inherit(&["v1".to_owned()], Vec::new());
+        let mut devices = isolated(&["v1"]);
         assert!(devices.create(&model, &mut kernel));
         assert!(!devices.is_managed("v1"));
     }
@@ -645,8 +692,7 @@ mod tests {
         assert_eq!(kernel.apply(&[ipvlan]), [Ok(())]);
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
         let own = (kernel.index_of("v1").unwrap(), std::net::IpAddr::from([198, 51, 100, 5]));
-        let mut devices = isolated();
-        devices.inherit(&["v1".to_owned()], Vec::new());
+        let mut devices = isolated(&["v1"]);
         assert!(devices.create(&model, &mut kernel));
         assert!(kernel.kernel().addresses().unwrap().iter().any(|it| (it.ifindex, it.ip) == own));
     }
@@ -655,14 +701,13 @@ mod tests {
     fn interfaces_are_retired_one_at_a_time() {
         let mut kernel = FakeKernel::with_links(1);
         let names = ["v1", "v2"].map(str::to_owned);
-        for (last, name) in (1..).zip(names.clone()) {
+        for (last, name) in (1..).zip(names) {
             let mac = [2, 0, 0, 0, 1, last];
             let vmac = Request::CreateMacvlan { parent: 1, name, mac, group: None };
             assert_eq!(kernel.apply(&[vmac]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = isolated();
-        devices.inherit(&names, Vec::new());
+        let mut devices = isolated(&["v1", "v2"]);
         for left in [1, 0, 0] {
             assert_eq!(devices.retire(&Model::default(), &mut kernel), Some(left));
             assert_eq!(kernel.links().count(), 1 + left);

@@ -11,22 +11,13 @@
 //! While DRAINING, the route is already withdrawn and the node serves the remaining traffic. If the cause ends
 //! during that time, the instance is ANNOUNCED again immediately.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use control::snapshot::Reach;
 use serde::{Deserialize, Serialize};
 use vrrp::{FaultReason, Now, Time, Track, TrackerState};
 
-/// The settings of an `announce_instance`.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Settings {
-    pub(crate) name: String,
-    pub(crate) addresses: Vec<IpAddr>,
-    /// The tracked objects that must be up; weights are ignored.
-    pub(crate) needs: Vec<Track>,
-    pub(crate) drain_time: Duration,
-}
+use crate::plan::anycast::Settings;
 
 /// Why an instance is withdrawn although its dependencies are up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ const STALL_AFTERMATH: Duration = Duration::from_millis(500);
 
 /// Whether this machine can receive packets.
 #[derive(Debug, Default)]
-pub(crate) struct Reception {
+pub(super) struct Reception {
     /// For IPv4 and IPv6.
     loopbacks: [Loopback; 2],
     /// When the last stall ended.
@@ -38,20 +38,20 @@ struct Loopback {
 
 impl Reception {
     /// Records whether probes pass while this neighbour is known to be reachable.
-    pub(crate) fn calibrate(&mut self, neighbour: IpAddr, now: Time) {
+    pub(super) fn calibrate(&mut self, neighbour: IpAddr, now: Time) {
         let loopback = &mut self.loopbacks[usize::from(neighbour.is_ipv6())];
         loopback.has_passed = loopback.passes(neighbour, now) == Some(true);
     }
 
     /// Records that this process woke up `late` after its deadline.
-    pub(crate) fn record_wakeup(&mut self, late: Duration, now: Time) {
+    pub(super) fn record_wakeup(&mut self, late: Duration, now: Time) {
         if late >= MIN_STALL {
             self.woke_at = Some(now);
         }
     }
 
     /// The local cause that may explain a timeout of this neighbour, for the log.
-    pub(crate) fn local_cause(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
+    pub(super) fn local_cause(&mut self, neighbour: IpAddr, now: Time) -> Option<&'static str> {
         if self.woke_at.is_some_and(|at| now.since(at) < STALL_AFTERMATH) {
             return Some("after this node stalled");
         }

@@ -35,13 +35,13 @@ const NEGOTIATION_TIME: Duration = Duration::from_millis(200);
 /// How long an unused session is kept, because the master may change only briefly.
 const LINGER: Duration = Duration::from_secs(5);
 /// The longest expected time to replace this process: a busy machine starts programs slowly.
-pub(crate) const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
+pub(super) const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Maximum number of neighbours that may watch us.
 const MAX_WATCHERS: usize = 32;
 
 /// The paths that are watched, by us or by the neighbour.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(super) struct Watch {
     /// The path that each router wants monitored.
     requested: HashMap<RouterId, MasterPath>,
     pairs: BTreeMap<MasterPath, Pair>,
@@ -89,7 +89,7 @@ fn path(key: &Key) -> Option<MasterPath> {
 
 impl Watch {
     /// Handles [`vrrp::Output::Watch`]. Returns the current state of the path.
-    pub(crate) fn request(
+    pub(super) fn request(
         &mut self,
         (router, wanted): (RouterId, Option<MasterPath>),
         sessions: &mut Sessions,
@@ -121,7 +121,7 @@ impl Watch {
     }
 
     /// Handles a session's state change. Returns the new state of the path, if we monitor it.
-    pub(crate) fn handle_change(
+    pub(super) fn handle_change(
         &mut self,
         change: &Change,
         sessions: &mut Sessions,
@@ -159,7 +159,7 @@ impl Watch {
     }
 
     /// Accepts a session from a neighbour, if it shares a virtual router with us.
-    pub(crate) fn accept(
+    pub(super) fn accept(
         &mut self,
         stranger: &Stranger,
         shares_router: bool,
@@ -190,7 +190,7 @@ impl Watch {
 
     /// Ends the sessions that monitor us, because replacing this process may take longer than their detection time. The
     /// neighbours fall back to adverts, and soon connect to the new process.
-    pub(crate) fn end_incoming(&mut self, sessions: &mut Sessions, now: Time) {
+    pub(super) fn end_incoming(&mut self, sessions: &mut Sessions, now: Time) {
         self.closed_until = Some(now + REPLACEMENT_TIME);
         for pair in self.pairs.values_mut() {
             if !pair.is_configured && pair.is_watched(sessions) {
@@ -203,12 +203,12 @@ impl Watch {
     }
 
     /// When to call [`Self::handle_timeout`].
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.pairs.values().filter_map(|pair| pair.next).min()
     }
 
     /// Starts and ends connection attempts. Returns the states of newly established paths.
-    pub(crate) fn handle_timeout(
+    pub(super) fn handle_timeout(
         &mut self,
         sessions: &mut Sessions,
         now: Time,
@@ -243,7 +243,7 @@ impl Watch {
 
     /// Call this after the configured sessions have changed, or were resumed. Two addresses have only one session, and
     /// a configured one takes precedence.
-    pub(crate) fn reconcile(
+    pub(super) fn reconcile(
         &mut self,
         configured: impl Fn(&MasterPath) -> bool,
         sessions: &mut Sessions,
@@ -263,7 +263,7 @@ impl Watch {
     }
 
     /// Resumes a session in which a neighbour monitored the previous process.
-    pub(crate) fn resume(&mut self, saved: &Saved, sessions: &mut Sessions, now: Time) {
+    pub(super) fn resume(&mut self, saved: &Saved, sessions: &mut Sessions, now: Time) {
         if let Some(path) = path(&saved.key) {
             let session = sessions.resume(saved, settings(false), now);
             let pair = self.pairs.entry(path).or_default();
@@ -272,7 +272,7 @@ impl Watch {
     }
 
     /// The neighbours that watch this address of ours.
-    pub(crate) fn watchers(
+    pub(super) fn watchers(
         &self,
         (interface, source): (InterfaceId, IpAddr),
         sessions: &Sessions,

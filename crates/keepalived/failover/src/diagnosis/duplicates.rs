@@ -5,19 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
 use control::snapshot::Duplicate;
 use control::{Severity, Timestamp};
-use role::timestamp;
+use role::{Frame, timestamp};
 use serde::{Deserialize, Serialize};
-use sys::queue::{Receiver, channel};
 use sys::who_has::{Answer, Question, who_has};
 use vrrp::{Event, EventKind, Family, Now, RouterSnapshot, State, Time};
 
-use crate::kernel::Owner;
-use crate::role::Role;
+use super::Task;
+use crate::kernel::{KernelState, Owner};
+use crate::view::View;
 
 /// The interval between ARP probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -65,6 +64,30 @@ struct Probe {
 }
 
 impl Probe {
+    /// `None` if the router's addresses cannot be probed.
+    fn new(router: &RouterSnapshot, suspect: Ipv4Addr, kernel: &KernelState) -> Option<Self> {
+        let link = kernel.link(router.interface.as_ref()?)?;
+        // The suspect has a route to the source of adverts.
+        let own = kernel.addresses_of(&link.name).map(|it| it.ip);
+        let own = router.source.filter(|ip| own.clone().any(|it| it == *ip)).into_iter().chain(own);
+        // Addresses on a VMAC are not probed: each reply would make the switch send our clients to the other node.
+        let held = kernel.held_addresses(Owner::Router(router.id));
+        let held = held.filter(|it| it.ifindex == link.index).filter_map(|it| v4(it.ip));
+        let virtual_ips: Vec<_> = held.filter(|ip| *ip != suspect).take(MAX_ADDRESSES).collect();
+        if virtual_ips.is_empty() {
+            return None;
+        }
+        Some(Self {
+            instance: router.name.clone(),
+            suspect,
+            ifindex: link.index,
+            mac: link.hw_address.as_slice().try_into().ok()?,
+            own: own.filter(|ip| !kernel.is_virtual(*ip)).find_map(v4)?,
+            virtual_mac: wire::vrrp::virtual_mac(Family::V4, router.vrid),
+            virtual_ips,
+        })
+    }
+
     /// The suspect's own address gets no probe: a machine that is booting would take that for a conflict.
     fn questions(&self) -> Vec<Question> {
         let probes = self.virtual_ips.iter().chain([&self.own]).copied().map(Question::probe);
@@ -91,7 +114,7 @@ type Results = Vec<(Option<Ipv4Addr>, Probe)>;
 pub(crate) struct Duplicates {
     candidates: Vec<Candidate>,
     /// The running probe thread.
-    running: Option<Receiver<Results>>,
+    running: Option<Task<Results>>,
     next_probe: Option<Time>,
 }
 
@@ -105,6 +128,63 @@ impl Duplicates {
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.next_probe
+    }
+
+    /// Suspects the sender of a mismatched advert, because it may reject ours.
+    pub(crate) fn handle_event(&mut self, event: &Event, kernel: &KernelState) {
+        let (EventKind::Rejected { from, .. }
+        | EventKind::AddressListDiffers { from, .. }
+        | EventKind::IntervalDiffers { from, .. }
+        | EventKind::SecondMaster { address: from, .. }) = event.kind
+        else {
+            return;
+        };
+        let Some(address) = v4(from).filter(|_| !kernel.has_address(from)) else { return };
+        let (instance, sign) = (event.name.clone(), event.kind.to_string());
+        let suspect = Suspect { instance, address, sign, hint: event.hint(), holds: None };
+        self.suspect(suspect, event.time.mono);
+    }
+
+    /// Probes all suspects, if that is due. Returns whether they may have changed.
+    pub(crate) fn handle_timeout(&mut self, view: View<'_>, frame: &Frame, now: Time) -> bool {
+        if self.next_probe.take_if(|at| *at <= now).is_none() {
+            return false;
+        }
+        self.candidates.retain(|it| it.until > now);
+        let mut probes = Vec::new();
+        for Candidate { suspect, contradictions, .. } in &mut self.candidates {
+            let router = master_named(&suspect.instance, view);
+            match router.and_then(|it| Probe::new(&it, suspect.address, view.kernel)) {
+                Some(probe) => probes.push(probe),
+                None => (suspect.holds, *contradictions) = (None, 0),
+            }
+        }
+        self.next_probe = (!self.candidates.is_empty()).then_some(now + PROBE_INTERVAL);
+        if !probes.is_empty() && self.running.is_none() && !frame.is_stopping() {
+            match Task::spawn("arp", view.events.waker(), move || run_probes(probes)) {
+                Ok(task) => self.running = Some(task),
+                Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
+            }
+        }
+        true
+    }
+
+    /// Takes and logs the thread's results. Returns whether the thread has ended.
+    pub(crate) fn collect(&mut self, view: View<'_>, frame: &mut Frame) -> bool {
+        let Some(results) = Task::take_result(&mut self.running, Vec::new()) else { return false };
+        let now = view.now();
+        for (held, probe) in results {
+            if master_named(&probe.instance, view).is_some()
+                && let Some(suspect) = self.record(&probe, held, now)
+            {
+                log_verdict(suspect, frame);
+            }
+        }
+        true
+    }
+
+    pub(crate) fn save(&self) -> Vec<Suspect> {
+        self.candidates.iter().map(|it| it.suspect.clone()).collect()
     }
 
     /// The confirmed duplicates of a router.
@@ -184,122 +264,20 @@ fn run_probes(mut probes: Vec<Probe>) -> Results {
     results
 }
 
-impl Role {
-    /// Notes the sender of an advert that does not fit: it may reject ours.
-    pub(crate) fn suspect_sender(&mut self, event: &Event) {
-        let (EventKind::Rejected { from, .. }
-        | EventKind::AddressListDiffers { from, .. }
-        | EventKind::IntervalDiffers { from, .. }
-        | EventKind::SecondMaster { address: from, .. }) = event.kind
-        else {
-            return;
-        };
-        let Some(address) = v4(from).filter(|_| !self.kernel.has_address(from)) else { return };
-        let (instance, sign) = (event.name.clone(), event.kind.to_string());
-        let suspect = Suspect { instance, address, sign, hint: event.hint(), holds: None };
-        self.duplicates.suspect(suspect, event.time.mono);
-    }
+fn master_named(name: &str, view: View<'_>) -> Option<RouterSnapshot> {
+    view.engine.router(view.router_id(name)?).filter(|it| it.state == State::Master)
+}
 
-    /// Asks for all suspects, if that is due.
-    pub(crate) fn ask_suspects(&mut self, now: Time) {
-        if self.duplicates.next_probe.take_if(|at| *at <= now).is_none() {
-            return;
-        }
-        let mut candidates = std::mem::take(&mut self.duplicates.candidates);
-        candidates.retain(|it| it.until > now);
-        let mut probes = Vec::new();
-        for candidate in &mut candidates {
-            let router = self.master_named(&candidate.suspect.instance);
-            match router.and_then(|it| self.probe(&it, candidate.suspect.address)) {
-                Some(probe) => probes.push(probe),
-                None => (candidate.suspect.holds, candidate.contradictions) = (None, 0),
-            }
-        }
-        self.duplicates.next_probe = (!candidates.is_empty()).then_some(now + PROBE_INTERVAL);
-        self.duplicates.candidates = candidates;
-        self.keep_suspects();
-        if probes.is_empty() || self.duplicates.running.is_some() || self.frame.is_stopping() {
-            return;
-        }
-        let (tell, results) = channel();
-        let waker = self.events.waker();
-        let work = move || {
-            let _ = tell.send(run_probes(probes));
-            waker.wake();
-        };
-        match std::thread::Builder::new().name("arp".into()).spawn(work) {
-            Ok(_) => self.duplicates.running = Some(results),
-            Err(error) => log::debug!("cannot send ARP probes for the virtual IPs: {error}"),
-        }
-    }
-
-    fn master_named(&self, name: &str) -> Option<RouterSnapshot> {
-        let place = self.plan.routers.iter().position(|it| it.name == name)?;
-        self.engine.router(*self.routers.ids.get(place)?).filter(|it| it.state == State::Master)
-    }
-
-    /// `None` if there is no way to ask.
-    fn probe(&self, router: &RouterSnapshot, suspect: Ipv4Addr) -> Option<Probe> {
-        let kernel = &self.kernel;
-        let link = kernel.link(router.interface.as_ref()?)?;
-        // The suspect has a route to the source of adverts.
-        let own = kernel.addresses_of(&link.name).map(|it| it.ip);
-        let own = router.source.filter(|ip| own.clone().any(|it| it == *ip)).into_iter().chain(own);
-        // Not those of a VMAC: each answer would turn the switch, and so our clients, to the other node.
-        let held = kernel.held_addresses(Owner::Router(router.id));
-        let held = held.filter(|it| it.ifindex == link.index).filter_map(|it| v4(it.ip));
-        let virtual_ips: Vec<_> = held.filter(|ip| *ip != suspect).take(MAX_ADDRESSES).collect();
-        if virtual_ips.is_empty() {
-            return None;
-        }
-        Some(Probe {
-            instance: router.name.clone(),
-            suspect,
-            ifindex: link.index,
-            mac: link.hw_address.as_slice().try_into().ok()?,
-            own: own.filter(|ip| !kernel.is_virtual(*ip)).find_map(v4)?,
-            virtual_mac: wire::vrrp::virtual_mac(Family::V4, router.vrid),
-            virtual_ips,
-        })
-    }
-
-    /// Takes the results of the thread, if there are any.
-    pub(crate) fn suspects_were_asked(&mut self) {
-        let Some(running) = &self.duplicates.running else { return };
-        let results = match running.try_recv() {
-            Ok(results) => results,
-            Err(TryRecvError::Empty) => return,
-            Err(TryRecvError::Disconnected) => Vec::new(),
-        };
-        self.duplicates.running = None;
-        let now = self.now();
-        for (held, probe) in results {
-            if self.master_named(&probe.instance).is_some()
-                && let Some(suspect) = self.duplicates.record(&probe, held, now)
-            {
-                self.tell_verdict(suspect);
-            }
-        }
-        self.keep_suspects();
-    }
-
-    fn tell_verdict(&mut self, Suspect { instance, address, sign, hint, holds }: Suspect) {
-        let subject = Some(instance.as_str());
-        if let Some((ip, _)) = holds {
-            let text = format!(
-                "({instance}) two nodes are MASTER: {address} also replies to ARP for {ip}; earlier: {sign}"
-            );
-            self.frame.note(Severity::Warning, subject, "duplicate-address", text, hint);
-        } else {
-            let text =
-                format!("({instance}) {address} no longer replies to ARP for the virtual IP");
-            self.frame.note(Severity::Info, subject, "duplicate-gone", text, None);
-        }
-    }
-
-    fn keep_suspects(&mut self) {
-        let suspects = self.duplicates.candidates.iter().map(|it| it.suspect.clone()).collect();
-        self.store.update(|kept| kept.suspects = suspects);
+fn log_verdict(Suspect { instance, address, sign, hint, holds }: Suspect, frame: &mut Frame) {
+    let subject = Some(instance.as_str());
+    if let Some((ip, _)) = holds {
+        let text = format!(
+            "({instance}) two nodes are MASTER: {address} also replies to ARP for {ip}; earlier: {sign}"
+        );
+        frame.note(Severity::Warning, subject, "duplicate-address", text, hint);
+    } else {
+        let text = format!("({instance}) {address} no longer replies to ARP for the virtual IP");
+        frame.note(Severity::Info, subject, "duplicate-gone", text, None);
     }
 }
 

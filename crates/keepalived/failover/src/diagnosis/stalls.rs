@@ -2,113 +2,132 @@
 
 use std::time::Duration;
 
-use control::{Record, Severity, Timestamp, span};
-use role::{log_record, timestamp};
+use control::{Record, Records, Severity, Timestamp, span};
+use role::{Frame, log_record, timestamp};
+use sys::clock::{unix_now, used};
 use vrrp::{Now, Time};
 
-use crate::role::Role;
+use crate::plan::Plan;
 
-/// A standstill that is shorter is no news, however short the intervals are.
-const STILL: Duration = Duration::from_millis(200);
-/// The clock is corrected by less all the time.
-const STEP: f64 = 1.0;
-/// Clients are told of a mishap for so long, in seconds.
-const TOLD: f64 = 600.0;
+/// Shorter stalls are never reported, however short the advert intervals are.
+const MIN_STALL: Duration = Duration::from_millis(200);
+/// The smallest clock step that is reported, in seconds. Smaller corrections are normal.
+const MIN_STEP: f64 = 1.0;
+/// How long the status shows an event, in seconds.
+const SHOWN_FOR: f64 = 600.0;
+/// Reading the CPU time takes a system call, so a reading is reused for this long.
+const READING_INTERVAL: Duration = Duration::from_secs(1);
 
-const STOOD_STILL: &str = "stood-still";
-const CLOCK_SET: &str = "clock-set";
-/// To read the processor time takes a system call, so a reading serves the turns of this time.
-const READING: Duration = Duration::from_secs(1);
+/// The kinds of the records.
+const STALL: &str = "stood-still";
+const CLOCK_STEP: &str = "clock-set";
 
-/// Tells a standstill in the middle of a turn from long work, by the processor time that the process has `used`.
 #[derive(Debug, Default)]
-pub(crate) struct Stopwatch {
-    /// When the turn began.
-    begun: Option<Time>,
-    /// The last reading of the processor time, and when the next one is due.
+pub(crate) struct Stalls {
+    stopwatch: Stopwatch,
+    /// The boot time by the wall clock, in seconds. It changes when the clock is set.
+    booted: Option<f64>,
+}
+
+impl Stalls {
+    /// Starts a turn of the event loop, which woke up `late` after its deadline.
+    pub(crate) fn start_turn(&mut self, now: Time, late: Duration, plan: &Plan, frame: &mut Frame) {
+        self.stopwatch.start(now, used);
+        report_stall(late, plan, frame);
+    }
+
+    pub(crate) fn end_turn(&mut self, now: Time, plan: &Plan, frame: &mut Frame) {
+        if let Some(stall) = self.stopwatch.stop(now, used) {
+            report_stall(stall, plan, frame);
+        }
+    }
+
+    /// Reports it if the wall clock was set since the last call.
+    pub(crate) fn check_clock(&mut self, now: Now, frame: &mut Frame) {
+        let booted = now.unix.as_secs_f64() - Duration::from_nanos(now.mono.nanos()).as_secs_f64();
+        let step = self.booted.replace(booted).map_or(0.0, |before| booted - before);
+        if step.abs() < MIN_STEP {
+            return;
+        }
+        let direction = if step > 0.0 { "forward" } else { "back" };
+        report(
+            CLOCK_STEP,
+            format!("the clock was set {direction} by {}", span(step)),
+            "VRRP timers do not depend on it, but auth_hmac, certificates and logs do",
+            "synchronise it with NTP: `timedatectl set-ntp true`, `chronyc tracking`",
+            frame,
+        );
+    }
+}
+
+/// Distinguishes a stall during a turn from long work, by the CPU time that the process has `used`.
+#[derive(Debug, Default)]
+struct Stopwatch {
+    started: Option<Time>,
+    /// The last reading of the CPU time, and when the next one is due.
     used: Duration,
     next_reading: Option<Time>,
 }
 
 impl Stopwatch {
-    pub(crate) fn start(&mut self, now: Time, used: impl FnOnce() -> Duration) {
-        self.begun = Some(now);
+    fn start(&mut self, now: Time, used: impl FnOnce() -> Duration) {
+        self.started = Some(now);
         if self.next_reading.is_none_or(|due| due <= now) {
             self.used = used();
-            self.next_reading = Some(now + READING);
+            self.next_reading = Some(now + READING_INTERVAL);
         }
     }
 
-    /// If the turn was long: for how much of it the process did not run, at least.
-    pub(crate) fn stop(&mut self, now: Time, used: impl FnOnce() -> Duration) -> Option<Duration> {
-        let took = Duration::from_nanos(now.nanos().saturating_sub(self.begun.take()?.nanos()));
-        (took >= STILL).then(|| took.saturating_sub(used().saturating_sub(self.used)))
+    /// If the turn was long, a lower bound for the time in which the process did not run.
+    fn stop(&mut self, now: Time, used: impl FnOnce() -> Duration) -> Option<Duration> {
+        let took = Duration::from_nanos(now.nanos().saturating_sub(self.started.take()?.nanos()));
+        (took >= MIN_STALL).then(|| took.saturating_sub(used().saturating_sub(self.used)))
     }
 }
 
-impl Role {
-    /// Notices that this process did not run although it was due: `late` is the time from then until now.
-    pub(crate) fn notice_standstill(&mut self, late: Duration) {
-        // This is asked at each turn of the loop, and there may be a thousand routers.
-        if late < STILL {
-            return;
-        }
-        let intervals = self.plan.routers.iter().map(|router| router.model.advert_interval);
-        let Some(shortest) = intervals.min() else { return };
-        // The others have waited for one advert already when ours is due, and take over after three.
-        if late < 2 * shortest {
-            return;
-        }
-        self.mishap(
-            STOOD_STILL,
-            format!("this node stalled for {}", span(late.as_secs_f64())),
+/// Reports a stall that was long enough for another node to take over.
+fn report_stall(stall: Duration, plan: &Plan, frame: &mut Frame) {
+    // This runs in each turn of the loop, and there may be a thousand routers.
+    if stall < MIN_STALL {
+        return;
+    }
+    let shortest = plan.routers.iter().map(|router| router.model.advert_interval).min();
+    // When our advert is due, the other nodes have already waited one interval, and they take over after three.
+    if shortest.is_some_and(|shortest| stall >= 2 * shortest) {
+        report(
+            STALL,
+            format!("this node stalled for {}", span(stall.as_secs_f64())),
             "the machine was suspended, or the daemon was stopped, blocked in the kernel or \
              starved of CPU time: another node may have taken over",
             "check for a hypervisor snapshot or migration, then for high load: `vmstat 1` \
              (columns r, st); vrrp_rt_priority gives the daemon priority over other programs",
+            frame,
         );
     }
+}
 
-    /// Notices that somebody set the clock.
-    pub(crate) fn notice_clock(&mut self, now: Now) {
-        let booted = now.unix.as_secs_f64() - Duration::from_nanos(now.mono.nanos()).as_secs_f64();
-        let step = self.booted.replace(booted).map_or(0.0, |before| booted - before);
-        if step.abs() < STEP {
-            return;
-        }
-        let way = if step > 0.0 { "forward" } else { "back" };
-        self.mishap(
-            CLOCK_SET,
-            format!("the clock was set {way} by {}", span(step)),
-            "VRRP timers do not depend on it, but auth_hmac, certificates and logs do",
-            "synchronise it with NTP: `timedatectl set-ntp true`, `chronyc tracking`",
-        );
-    }
+fn report(kind: &str, message: String, cause: &str, hint: &str, frame: &mut Frame) {
+    let record = Record {
+        seq: 0,
+        time: timestamp(unix_now()),
+        severity: Severity::Warning,
+        subject: None,
+        kind: kind.to_owned(),
+        from: None,
+        to: None,
+        message,
+        cause: Some(cause.to_owned()),
+        hint: Some(hint.to_owned()),
+    };
+    log_record(&record);
+    frame.add_record(record);
+}
 
-    fn mishap(&mut self, kind: &str, message: String, cause: &str, hint: &str) {
-        let record = Record {
-            seq: 0,
-            time: timestamp(self.now().unix),
-            severity: Severity::Warning,
-            subject: None,
-            kind: kind.to_owned(),
-            from: None,
-            to: None,
-            message,
-            cause: Some(cause.to_owned()),
-            hint: Some(hint.to_owned()),
-        };
-        log_record(&record);
-        self.frame.add_record(record);
-    }
-
-    /// Those of the last minutes.
-    pub(crate) fn mishaps(&self, now: Timestamp) -> Vec<Record> {
-        let is_it = |record: &Record| {
-            [STOOD_STILL, CLOCK_SET].contains(&&*record.kind) && record.time.until(now) < TOLD
-        };
-        self.frame.records.of("").into_iter().filter(is_it).collect()
-    }
+/// The stalls and clock steps of the last minutes.
+pub(crate) fn recent_stalls(records: &Records, now: Timestamp) -> Vec<Record> {
+    let is_shown =
+        |it: &Record| [STALL, CLOCK_STEP].contains(&&*it.kind) && it.time.until(now) < SHOWN_FOR;
+    records.of("").into_iter().filter(is_shown).collect()
 }
 
 #[cfg(test)]

@@ -4,23 +4,18 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use netlink::LinkKind;
 use vrrp::{RouterId, Time};
-
-use crate::garp::Forwarding;
-use crate::kernel::Owner;
-use crate::role::Role;
 
 /// Schedules the next announcement of each MASTER.
 #[derive(Debug, Default)]
-pub(crate) struct ExtraAnnouncements {
+pub(super) struct ExtraAnnouncements {
     queue: BTreeSet<(Time, RouterId)>,
     timers: HashMap<RouterId, (Time, Duration)>,
 }
 
 impl ExtraAnnouncements {
     /// Starts announcing every `period`, unless it does already.
-    fn start(&mut self, router: RouterId, period: Duration, now: Time) {
+    pub(super) fn start(&mut self, router: RouterId, period: Duration, now: Time) {
         if self.timers.get(&router).is_some_and(|(_, known)| *known == period) {
             return;
         }
@@ -29,19 +24,19 @@ impl ExtraAnnouncements {
         self.queue.insert((now + period, router));
     }
 
-    pub(crate) fn end(&mut self, router: RouterId) {
+    pub(super) fn end(&mut self, router: RouterId) {
         if let Some((at, _)) = self.timers.remove(&router) {
             self.queue.remove(&(at, router));
         }
     }
 
     /// When the next one is due.
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.queue.first().map(|(at, _)| *at)
     }
 
     /// The routers whose announcement is due.
-    pub(crate) fn due(&mut self, now: Time) -> Vec<RouterId> {
+    pub(super) fn due(&mut self, now: Time) -> Vec<RouterId> {
         let mut out = Vec::new();
         while let Some(&(at, router)) = self.queue.first()
             && at <= now
@@ -54,39 +49,6 @@ impl ExtraAnnouncements {
             }
         }
         out
-    }
-}
-
-impl Role {
-    /// A router became MASTER: schedules its extra announcements, if any.
-    pub(crate) fn begin_extra(&mut self, router: RouterId) {
-        let plan = self.routers.plan(&self.plan, router);
-        let period = plan.map(|plan| plan.model.garp_extra.period);
-        let now = self.now().mono;
-        let schedule = &mut self.announcements.extra;
-        match period.filter(|period| !period.is_zero()) {
-            Some(period) => schedule.start(router, period, now),
-            None => schedule.end(router),
-        }
-    }
-
-    pub(crate) fn announce_extra(&mut self, router: RouterId) {
-        let Some(plan) = self.routers.plan(&self.plan, router) else { return };
-        let all = plan.model.garp_extra.all;
-        // Adverts from this interface already refresh the switches' tables.
-        let busy = plan.transmit.as_deref().or(plan.model.interface.as_deref());
-        let busy = busy.and_then(|name| self.kernel.index_of(name));
-        let is_vmac = |ifindex| {
-            self.kernel.link_at(ifindex).is_some_and(|link| link.kind == LinkKind::Macvlan)
-        };
-        let held = self.kernel.held_addresses(Owner::Router(router));
-        let quiet: Vec<_> = held
-            .filter(|address| Some(address.ifindex) != busy && (all || is_vmac(address.ifindex)))
-            .map(|address| (address.ifindex, address.ip))
-            .collect();
-        let machine = (&self.kernel, &self.plan);
-        self.announcements.push(&quiet, 1, machine, &mut Forwarding::default());
-        self.announcements.send_due(self.now().mono);
     }
 }
 

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use vrrp::Time;
 
+use crate::plan::{Intervals, Lane};
+
 /// The type of an announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub(super) enum Kind {
     /// Gratuitous ARP.
     Garp,
     /// Unsolicited neighbour advertisement.
@@ -19,33 +21,15 @@ pub(crate) enum Kind {
 
 /// A frame ready for a packet socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub(super) struct Frame {
     /// Index of the interface to send it on.
-    pub(crate) ifindex: u32,
+    pub(super) ifindex: u32,
     /// The announced address.
-    pub(crate) address: IpAddr,
+    pub(super) address: IpAddr,
     /// The whole frame, link header included; shared by the repetitions.
-    pub(crate) bytes: Rc<[u8]>,
+    pub(super) bytes: Rc<[u8]>,
     /// The remaining number of [retries](Pacer::put_back); set by [`Pacer::push`].
-    pub(crate) retries: u8,
-}
-
-/// The intervals between frames of an interface or a group of interfaces.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Intervals {
-    /// Between gratuitous ARPs; zero: none.
-    pub(crate) garp: Duration,
-    /// Between unsolicited neighbour advertisements; zero: none.
-    pub(crate) na: Duration,
-}
-
-/// Interfaces that share one rate limit: a `garp_group`, or a single interface.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Lane {
-    /// Index of the `garp_group` in the configuration.
-    Group(usize),
-    /// The kernel's interface index.
-    Interface(u32),
+    pub(super) retries: u8,
 }
 
 /// The frames of one kind on one lane. Addresses take turns, so that none waits for the repetitions of others.
@@ -60,7 +44,7 @@ struct Queue {
 
 /// Queues of frames.
 #[derive(Debug, Default)]
-pub(crate) struct Pacer {
+pub(super) struct Pacer {
     queues: HashMap<(Lane, Kind), Queue>,
     /// Frames for which the kernel had no room.
     refused: Queue,
@@ -70,7 +54,7 @@ pub(crate) struct Pacer {
 const MAX_REPETITIONS: u32 = 1000;
 
 /// Maximum number of frames per call, so that timers are not delayed.
-pub(crate) const MAX_BATCH: usize = 1024;
+pub(super) const MAX_BATCH: usize = 1024;
 
 /// Time for the full queue of an interface to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -79,7 +63,7 @@ const RETRIES: u8 = 20;
 
 impl Pacer {
     /// Queues a frame to be sent `repeat` times, and sets the queue's interval.
-    pub(crate) fn push(
+    pub(super) fn push(
         &mut self,
         lane: Lane,
         intervals: Intervals,
@@ -115,7 +99,7 @@ impl Pacer {
     }
 
     /// Queues a retry of a frame that the kernel had no room for: one, however many repetitions were refused.
-    pub(crate) fn put_back(&mut self, frame: &Frame, now: Time) {
+    pub(super) fn put_back(&mut self, frame: &Frame, now: Time) {
         let Some(retries) = frame.retries.checked_sub(1) else { return };
         let (queue, key) = (&mut self.refused, (frame.ifindex, frame.address));
         if queue.waiting.insert(key, (Frame { retries, ..frame.clone() }, 1)).is_none() {
@@ -127,7 +111,7 @@ impl Pacer {
     }
 
     /// Drops the queued frames that match, because their address was removed.
-    pub(crate) fn retract(&mut self, mut is_outdated: impl FnMut(&Frame) -> bool) {
+    pub(super) fn retract(&mut self, mut is_outdated: impl FnMut(&Frame) -> bool) {
         for Queue { turns, waiting, .. } in self.queues.values_mut().chain([&mut self.refused]) {
             waiting.retain(|_, (frame, _)| !is_outdated(frame));
             turns.retain(|key| waiting.contains_key(key));
@@ -135,7 +119,7 @@ impl Pacer {
     }
 
     /// Moves due frames to `out`, in order, at most [`MAX_BATCH`].
-    pub(crate) fn take_due(&mut self, now: Time, out: &mut Vec<Frame>) {
+    pub(super) fn take_due(&mut self, now: Time, out: &mut Vec<Frame>) {
         for queue in self.queues.values_mut().chain([&mut self.refused]) {
             while out.len() < MAX_BATCH
                 && queue.next <= now
@@ -156,7 +140,7 @@ impl Pacer {
     }
 
     /// When the next frame is due; `None` if the queues are empty.
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         let queues = self.queues.values().chain([&self.refused]);
         queues.filter(|queue| !queue.turns.is_empty()).map(|queue| queue.next).min()
     }

@@ -13,10 +13,7 @@ use super::goals::Goal;
 use super::hops::Hops;
 use super::object::{Key, Object};
 use super::repair::Budget;
-use super::{KernelState, Owner};
-use crate::kernel::text;
-use crate::plan::ObjectSet;
-use crate::report::ObjectKind;
+use super::{KernelState, ObjectKind, ObjectSet, Owner, text};
 
 /// An address, route or rule of an owner.
 #[derive(Debug)]

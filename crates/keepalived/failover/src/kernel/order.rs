@@ -9,8 +9,7 @@ use netlink::{AddressFlags, Link, LinkKind};
 use vrrp::Time;
 
 use super::object::{Key, Object};
-use super::{KernelState, Owner};
-use crate::vmac::is_on;
+use super::{KernelState, Owner, is_on};
 
 /// Maximum number of subnets whose primary address is remembered.
 const MAX_PRIMARIES: usize = 4096;

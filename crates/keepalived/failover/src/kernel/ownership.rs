@@ -9,14 +9,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink::{Link, LinkFlags, Network, ROUTE_PROTO};
+use netlink::{AddressFlags, Family, Link, LinkFlags, Network, ROUTE_PROTO};
 
 use super::desired::Slot;
 use super::hops::is_link_local;
 use super::object::{Key, Object};
-use super::{KernelState, Owner};
-use crate::garp::arp_links;
-use crate::plan::ObjectSet;
+use super::{KernelState, ObjectSet, Owner};
 
 impl KernelState {
     /// Takes over the unmarked objects of an earlier process.
@@ -176,7 +174,7 @@ impl KernelState {
         let mut found = Vec::new();
         for address in objects.addresses.iter().filter(|it| self.addresses.has(it.ip())) {
             let Some(device) = address.device().and_then(|name| self.link(name)) else { continue };
-            for link in arp_links(device, self).filter(has_neighbours) {
+            for link in self.arp_links(device).filter(has_neighbours) {
                 if self.addresses.with_any_prefix(link.index, address.ip()).any(is_stray) {
                     found.push((address.ip(), link.name.as_str()));
                 }
@@ -192,10 +190,32 @@ impl KernelState {
 
     /// Whether a virtual address is the machine's own, and may be the source of adverts: the first IPv4 address of an
     /// interface, if we have not added it and it is the only or a static one.
-    pub(crate) fn is_host_address(&self, address: &netlink::Address) -> bool {
+    fn is_host_address(&self, address: &netlink::Address) -> bool {
         self.is_first(address)
             && !self.is_ours(&Object::Address(address.clone()))
             && (self.is_listed(address) || self.is_only(address))
+    }
+
+    /// The address of an interface that adverts are sent from, unless the configuration names one.
+    pub(crate) fn source_address(&self, interface: &str, family: Family) -> Option<IpAddr> {
+        let all = self.addresses_of(interface);
+        // A node that holds a virtual address drops adverts from it, so another address of its subnet is better. One
+        // of another subnet is not: `rp_filter` may drop it, and BFD may have no route to it.
+        let first = all.clone().find(|a| a.ip.is_ipv4());
+        let listed = first.filter(|a| self.is_virtual(a.ip) && self.is_host_address(a));
+        let better = listed.and_then(|listed| {
+            let mut plain = all.clone().filter(|a| !self.is_virtual(a.ip));
+            plain.find(|a| Network::new(a.ip, a.prefix_len).contains(&listed.ip))
+        });
+        better
+            .into_iter()
+            .chain(all.filter(|a| !self.is_virtual(a.ip) || self.is_host_address(a)))
+            .filter(|a| !a.flags.contains(AddressFlags::DADFAILED))
+            .map(|a| a.ip)
+            .find(|ip| match family {
+                Family::V4 => ip.is_ipv4(),
+                Family::V6 => is_link_local(ip),
+            })
     }
 
     /// Whether an address existed before an owner held it, or is static. It may be missing at the moment.

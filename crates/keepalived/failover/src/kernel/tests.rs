@@ -17,8 +17,6 @@ use netlink::{
 use vrrp::{RouterId, Time};
 
 use super::*;
-use crate::plan::{Machine, ObjectSet};
-use crate::report::ObjectKind;
 
 /// A fake kernel that the test and the code under test share.
 #[derive(Clone)]
@@ -220,11 +218,11 @@ fn held_objects_are_added_and_removed_together() {
 
 #[test]
 fn host_address_is_a_source_even_if_listed_as_virtual() {
-    let source = |fixture: &Fixture| Machine::source(&fixture.state, "eth0", vrrp::Family::V4);
+    let source = |fixture: &Fixture| fixture.state.source_address("eth0", Family::V4);
     for kernel in [FakeKernel::with_links(1), FakeKernel::with_links(1).without_marks()] {
         let mut fixture = Fixture::with(kernel);
         let own: IpAddr = "198.51.100.1".parse().unwrap();
-        fixture.state.note_virtual(std::iter::once(own));
+        fixture.state.set_virtual(std::iter::once(own));
         fixture.state.define(A, vips(&["198.51.100.1/24"]));
         fixture.state.hold(A);
         fixture.settle(at(1));

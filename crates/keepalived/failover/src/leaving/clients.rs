@@ -8,7 +8,7 @@ use vrrp::{Engine, Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, 
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
-pub(crate) struct Clients(Vec<Client>);
+pub(super) struct Clients(Vec<Client>);
 
 #[derive(Debug)]
 struct Client {
@@ -26,7 +26,7 @@ impl Clients {
         self.0.push(Client { awaited: routers.clone(), routers, success: None, sender });
     }
 
-    /// Notes how the handover has ended for a router. A failure ends the wait at once.
+    /// Records how the handover has ended for a router. A failure ends the wait at once.
     pub(super) fn note(&mut self, router: RouterId, reply: &Reply) {
         self.0.retain_mut(|client| {
             let Some(at) = client.awaited.iter().position(|it| *it == router) else { return true };
@@ -54,7 +54,7 @@ impl Clients {
     }
 
     /// Records the event if it ends a handover. `router` returns the router's state after the event.
-    pub(crate) fn follow(
+    pub(super) fn follow(
         &mut self,
         event: &Event,
         router: impl FnOnce() -> Option<RouterSnapshot>,

@@ -6,45 +6,38 @@ use std::time::Duration;
 
 use control::drain::exchange::Offer;
 use handover::{Endpoint, Host, Scope};
-use keepalived_conf::model::{Address, Model};
+use keepalived_conf::model::Address;
 use netlink::nftables::Hop;
 use netlink::{Link, LinkFlags, LinkKind, Network, RouteKind};
-use role::Frame;
 use vrrp::{Engine, RouterId};
 
 use super::connections::{Site, Target};
 use super::forwarding::Path;
-use crate::anycast::Anycast;
-use crate::kernel::{KernelState, Owner};
-use crate::plan::routers::Routers;
-use crate::plan::{ObjectSet, Plan};
+use crate::kernel::{ObjectSet, Owner};
+use crate::view::View;
 use crate::vmac::Devices;
 
-/// The parts of the role that have them.
-pub(super) struct View<'a> {
-    pub(super) engine: &'a Engine,
-    pub(super) kernel: &'a KernelState,
-    pub(super) devices: &'a Devices,
-    pub(super) plan: &'a Plan,
-    pub(super) routers: &'a Routers,
-    pub(super) model: &'a Model,
-    pub(super) anycast: &'a Anycast,
-    pub(super) frame: &'a Frame,
+pub(crate) struct HostView<'a> {
+    pub(crate) view: View<'a>,
+    pub(crate) devices: &'a Devices,
+    pub(crate) is_anycast_draining: bool,
+    /// The supervisor has exited.
+    pub(crate) is_orphaned: bool,
 }
 
-impl Host for View<'_> {
+impl Host for HostView<'_> {
     fn engine(&self) -> &Engine {
-        self.engine
+        self.view.engine
     }
 
     fn other_nodes(&self) -> Vec<IpAddr> {
-        let api = &self.model.global.api;
+        let api = &self.view.model.global.api;
         let listed = api.nodes.iter().copied().filter(|_| api.token.is_some());
-        listed.filter(|&it| !self.kernel.has_address(it)).collect()
+        listed.filter(|&it| !self.view.kernel.has_address(it)).collect()
     }
 
     fn drain_deadline(&self, router: RouterId) -> Duration {
-        self.routers.plan(self.plan, router).map_or(Duration::ZERO, |it| it.model.drain_deadline)
+        self.view.router(router).map_or(Duration::ZERO, |it| it.model.drain_deadline)
     }
 
     fn configured_addresses(&self, router: RouterId) -> Vec<IpAddr> {
@@ -52,12 +45,12 @@ impl Host for View<'_> {
     }
 
     fn leaving_addresses(&self, router: RouterId) -> Vec<IpAddr> {
-        self.kernel.leaving_addresses(Owner::Router(router))
+        self.view.kernel.leaving_addresses(Owner::Router(router))
     }
 
     fn resettable_addresses(&self, router: RouterId) -> Vec<IpAddr> {
-        let held = self.kernel.held_addresses(Owner::Router(router));
-        let works = |index| self.kernel.link_at(index).is_some_and(Link::is_running);
+        let held = self.view.kernel.held_addresses(Owner::Router(router));
+        let works = |index| self.view.kernel.link_at(index).is_some_and(Link::is_running);
         let reachable: HashSet<_> = held.filter(|it| works(it.ifindex)).map(|it| it.ip).collect();
         let mut addresses = self.leaving_addresses(router);
         addresses.retain(|ip| reachable.contains(ip));
@@ -65,7 +58,7 @@ impl Host for View<'_> {
     }
 
     fn has_vmac(&self, router: RouterId) -> bool {
-        !self.devices.vmacs_of(router, self.kernel).is_empty()
+        !self.devices.vmacs_of(router, self.view.kernel).is_empty()
     }
 
     fn endpoints(&self, router: RouterId) -> Result<Vec<Endpoint>, String> {
@@ -76,7 +69,7 @@ impl Host for View<'_> {
         let is_blocked = objects.is_some_and(|it| it.is_blocked);
         let has_rules = objects.is_some_and(|it| !it.rules.is_empty());
         let obstacles = [
-            (self.frame.is_orphaned(), "the supervisor has exited"),
+            (self.is_orphaned, "the supervisor has exited"),
             (is_blocked, "the addresses accept no connections (no_accept)"),
             (has_rules, "responses may need the virtual_rules, which leave with the instance"),
             (leaving.is_empty(), "no address leaves this machine"),
@@ -84,17 +77,17 @@ impl Host for View<'_> {
         if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(obstacle.to_owned());
         }
-        let held = self.kernel.held_addresses(Owner::Router(router));
+        let held = self.view.kernel.held_addresses(Owner::Router(router));
         held.filter(|it| leaving.remove(&it.ip)).map(|it| self.endpoint(it)).collect()
     }
 
     fn is_anycast_draining(&self) -> bool {
-        self.anycast.is_draining()
+        self.is_anycast_draining
     }
 }
 
-impl View<'_> {
-    /// What a survey examines.
+impl HostView<'_> {
+    /// The addresses that a survey examines.
     pub(super) fn targets(&self, scopes: &[Scope]) -> HashMap<IpAddr, Target> {
         let mut routes = HashMap::new();
         let target = |&scope: &Scope| {
@@ -110,9 +103,12 @@ impl View<'_> {
     pub(super) fn site(&self, addresses: impl Iterator<Item = IpAddr>) -> Site {
         let configured = self.configured();
         let mut own_by_link = HashMap::new();
-        for link in self.kernel.links() {
-            let own =
-                self.kernel.addresses_of(&link.name).filter(|it| !self.kernel.is_virtual(it.ip));
+        for link in self.view.kernel.links() {
+            let own = self
+                .view
+                .kernel
+                .addresses_of(&link.name)
+                .filter(|it| !self.view.kernel.is_virtual(it.ip));
             own_by_link.insert(
                 link.index,
                 Vec::from_iter(own.map(|it| Network::new(it.ip, it.prefix_len))),
@@ -120,21 +116,16 @@ impl View<'_> {
         }
         let link_of = |ip| {
             let address = configured.get(&ip);
-            let index = address.and_then(|it| self.kernel.index_of(it.device()?));
+            let index = address.and_then(|it| self.view.kernel.index_of(it.device()?));
             let index =
                 index.and_then(|it| self.forwarding_link(it).ok()).map_or(0, |(it, _)| it.index);
             let own = own_by_link.get(&index).into_iter().flatten().copied();
-            (
-                ip,
-                (
-                    index,
-                    own.chain(address.map(|it| Network::new(ip, it.kernel.prefix_len))).collect(),
-                ),
-            )
+            let subnet = address.map(|it| Network::new(ip, it.kernel.prefix_len));
+            (ip, (index, own.chain(subnet).collect()))
         };
         let links = addresses.map(link_of).collect();
         let own: Vec<_> = own_by_link.into_values().flatten().collect();
-        let virtual_ips = self.model.virtual_addresses().map(Address::ip);
+        let virtual_ips = self.view.model.virtual_addresses().map(Address::ip);
         Site { links, local: own.iter().map(|it| it.address).chain(virtual_ips).collect(), own }
     }
 
@@ -149,10 +140,10 @@ impl View<'_> {
             let device = configured.get(&address).and_then(|it| it.device());
             let device = device.ok_or_else(|| format!("{address} is none of its virtual IPs"))?;
             let index =
-                self.kernel.index_of(device).ok_or_else(|| format!("it has no {device}"))?;
+                self.view.kernel.index_of(device).ok_or_else(|| format!("it has no {device}"))?;
             let (link, source) = self.forwarding_link(index)?;
             let hop = Hop { ifindex: link.index, source, destination: mac };
-            let above = self.kernel.link_at(index).filter(|it| it.index != link.index);
+            let above = self.view.kernel.link_at(index).filter(|it| it.index != link.index);
             let vmac = above.and_then(|it| it.hw_address.as_slice().try_into().ok());
             Ok(Path { device: link.name.clone(), vmac, hop })
         };
@@ -163,15 +154,15 @@ impl View<'_> {
     }
 
     fn objects(&self, router: RouterId) -> Option<&ObjectSet> {
-        self.routers.plan(self.plan, router).map(|it| &it.objects)
+        self.view.router(router).map(|it| &it.objects)
     }
 
     /// The configuration of each virtual IP. If several instances have it, one that holds it is preferred.
     fn configured(&self) -> HashMap<IpAddr, &Address> {
         let mut all = HashMap::new();
-        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
+        for (router, plan) in self.view.all_routers() {
             for address in &plan.objects.addresses {
-                if self.engine.holds(router) || !all.contains_key(&address.ip()) {
+                if self.view.engine.holds(router) || !all.contains_key(&address.ip()) {
                     all.insert(address.ip(), address);
                 }
             }
@@ -181,7 +172,7 @@ impl View<'_> {
 
     /// The destinations of the routes that leave with a router: its virtual routes, and the subnets of its addresses.
     fn leaving_routes(&self, router: RouterId) -> Vec<Network> {
-        let held = self.kernel.held_addresses(Owner::Router(router));
+        let held = self.view.kernel.held_addresses(Owner::Router(router));
         let subnets = held.map(|it| Network::new(it.ip, it.prefix_len).masked());
         let routes = self.objects(router).into_iter().flat_map(|it| &it.routes);
         let routes = routes.filter(|it| it.kind == RouteKind::Unicast).map(|it| it.destination);
@@ -192,29 +183,30 @@ impl View<'_> {
 
     fn endpoint(&self, address: &netlink::Address) -> Result<Endpoint, String> {
         let (link, mac) = self.forwarding_link(address.ifindex)?;
-        let own = self.kernel.addresses_of(&link.name).find_map(|it| match it.ip {
-            IpAddr::V4(ip) if !self.kernel.is_virtual(it.ip) => Some(ip),
+        let own = self.view.kernel.addresses_of(&link.name).find_map(|it| match it.ip {
+            IpAddr::V4(ip) if !self.view.kernel.is_virtual(it.ip) => Some(ip),
             _ => None,
         });
         if own.is_none() && address.ip.is_ipv4() {
             return Err(format!("{} has no IPv4 address besides the virtual IPs", link.name));
         }
         let arp_sender = own.unwrap_or(Ipv4Addr::UNSPECIFIED);
-        let above = self.kernel.link_at(address.ifindex).filter(|it| it.index != link.index);
+        let above = self.view.kernel.link_at(address.ifindex).filter(|it| it.index != link.index);
         let vmac = above.filter(|it| it.kind == LinkKind::Macvlan).map(|it| it.index);
         Ok(Endpoint { ip: address.ip, ifindex: link.index, mac, vmac, arp_sender })
     }
 
-    /// The interface and MAC address by which nodes exchange the packets of an address on this interface. Below a VMAC
+    /// The interface and MAC address by which nodes exchange the packets of an address on this interface. For a VMAC
     /// that is its parent.
     fn forwarding_link(&self, ifindex: u32) -> Result<(&Link, [u8; 6]), String> {
-        let link =
-            self.kernel.link_at(ifindex).and_then(|it| match self.devices.is_managed(&it.name) {
-                true => self.kernel.link_at(it.parent?),
+        let link = self.view.kernel.link_at(ifindex).and_then(|it| {
+            match self.devices.is_managed(&it.name) {
+                true => self.view.kernel.link_at(it.parent?),
                 false => Some(it),
-            });
+            }
+        });
         let link = link.ok_or("the interface of an address is missing")?;
-        if self.kernel.table_of(link.index).is_some() {
+        if self.view.kernel.table_of(link.index).is_some() {
             return Err(format!("{} is in a VRF", link.name));
         }
         let has_neighbours = !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);

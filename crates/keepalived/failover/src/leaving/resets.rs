@@ -10,7 +10,7 @@ use vrrp::Time;
 
 use super::connections::log_failed_reset;
 
-/// How long it may take in each [`PERIOD`]: enough for about a thousand connections.
+/// The time for resets in each [`PERIOD`]: enough for about a thousand connections.
 const BUDGET: Duration = Duration::from_millis(10);
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ impl Resets {
     }
 
     /// Resets as many connections of the added addresses as the budget allows.
-    pub(super) fn carry_out(&mut self, kernel: &mut dyn Kernel, now: Time) {
+    pub(super) fn run(&mut self, kernel: &mut dyn Kernel, now: Time) {
         let (addresses, silent) =
             (std::mem::take(&mut self.addresses), std::mem::take(&mut self.silent));
         let budget = self.budget.filter(|(until, _)| now < *until);

@@ -28,7 +28,7 @@ const MAX_PROBES: usize = 65_536;
 
 /// The kernel objects of a node that drains, or is about to. Creating and dropping it blocks for tens of milliseconds.
 #[derive(Debug)]
-pub(super) struct DrainRoutes {
+pub(crate) struct DrainRoutes {
     /// Before the guard, so that it is dropped first.
     _device: OwnedFd,
     ifindex: u32,

@@ -8,7 +8,7 @@ use vrrp::{Notify, NotifyKind, Subject};
 
 /// The instances and groups with mail alerts.
 #[derive(Debug, Default)]
-pub(crate) struct Alerts {
+pub(super) struct Alerts {
     instances: HashSet<String>,
     groups: HashSet<String>,
     /// `no_email_faults`
@@ -16,7 +16,7 @@ pub(crate) struct Alerts {
 }
 
 impl Alerts {
-    pub(crate) fn of(model: &Model) -> Self {
+    pub(super) fn of(model: &Model) -> Self {
         let instances = model.vrrp.iter().filter(|i| i.smtp_alert);
         let groups = model.sync_groups.iter().filter(|g| g.smtp_alert);
         Self {
@@ -27,7 +27,7 @@ impl Alerts {
     }
 
     /// Includes removed instances, whose last change is mailed too.
-    pub(crate) fn with_removed_of(mut self, old: &Self, model: &Model) -> Self {
+    pub(super) fn with_removed_of(mut self, old: &Self, model: &Model) -> Self {
         let known: HashSet<&str> = model.vrrp.iter().map(|i| &*i.name).collect();
         let removed = old.instances.iter().filter(|name| !known.contains(name.as_str()));
         self.instances.extend(removed.cloned());
@@ -38,12 +38,12 @@ impl Alerts {
     }
 
     /// Whether any instance or group has alerts.
-    pub(crate) fn any(&self) -> bool {
+    pub(super) fn any(&self) -> bool {
         !self.instances.is_empty() || !self.groups.is_empty()
     }
 
     /// The mail for a notification, if configured.
-    pub(crate) fn alert(&self, notify: &Notify) -> Option<Mail> {
+    pub(super) fn alert(&self, notify: &Notify) -> Option<Mail> {
         let (name, kind) = (&notify.name, notify.kind);
         if matches!(kind, NotifyKind::Fault | NotifyKind::Removed) && self.no_faults {
             return None;

@@ -4,13 +4,11 @@ use std::collections::HashMap;
 
 use vrrp::{Engine, RouterId};
 
-use crate::plan::{Plan, RouterPlan};
-
 /// Maps between router ids and indexes in the plan.
 #[derive(Debug)]
 pub(crate) struct Routers {
     /// In the plan's order.
-    pub(crate) ids: Vec<RouterId>,
+    ids: Vec<RouterId>,
     indexes: HashMap<RouterId, usize>,
 }
 
@@ -27,8 +25,12 @@ impl Routers {
         self.indexes.get(&id).copied()
     }
 
-    /// A router's part of the plan.
-    pub(crate) fn plan<'p>(&self, plan: &'p Plan, id: RouterId) -> Option<&'p RouterPlan> {
-        plan.routers.get(self.index(id)?)
+    pub(crate) fn id(&self, index: usize) -> Option<RouterId> {
+        self.ids.get(index).copied()
+    }
+
+    /// All ids, in the plan's order.
+    pub(crate) fn ids(&self) -> impl ExactSizeIterator<Item = RouterId> {
+        self.ids.iter().copied()
     }
 }

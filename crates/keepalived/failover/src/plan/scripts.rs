@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use control::proxy::Part;
 use keepalived_conf::model::vrrp::NotifyScripts;
-use keepalived_conf::model::{Model, TrackProcess, Weight};
+use keepalived_conf::model::{Model, Name, TrackProcess, Weight};
 use notify::event::{NotifyKind, NotifyScript, StateChange};
 use notify::resolve::Resolver;
 use notify::settings::{ProxyTrackerConfig, ScriptCommand, ScriptTrackerConfig, WorkerConfig};
-
-use crate::anycast;
 
 /// The notify scripts of an instance or group, resolved.
 #[derive(Clone, Debug, Default)]
@@ -113,7 +111,10 @@ pub(crate) fn worker_config(
     let processes = model.track_processes.iter().filter(counted);
     out.processes
         .extend(processes.map(|it| TrackProcess { weight: Weight::default(), ..it.clone() }));
-    for daemon in model.announcements.iter().map(anycast::routing_daemon) {
+    // Routing daemons are tracked only to report whether announcements reach the routers.
+    for process in model.announcements.iter().map(|it| it.routing_daemon.clone()) {
+        let name = Name::from(process.as_str());
+        let daemon = TrackProcess { process, ..TrackProcess::new(name) };
         if !out.processes.iter().any(|it| it.name == daemon.name) {
             out.processes.push(daemon);
         }

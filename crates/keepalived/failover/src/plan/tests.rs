@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use notify::security::{Metadata, UserEntry};
 
-use vrrp::{Secret, Transport, Version};
+use vrrp::{Family, Secret, Transport, Version};
 
 use super::*;
 
@@ -327,14 +327,6 @@ fn sync_groups_and_garp_intervals_are_planned() {
     assert_eq!((lane, intervals.garp), (Lane::Group(0), Duration::from_millis(200)));
     assert_eq!(plan.engine.groups[0].members, ["A"]);
     assert_eq!(plan.engine.groups[0].tracks[0].name, "eth9");
-}
-
-#[test]
-fn routers_that_share_a_socket_add_up_their_buffers() {
-    let (_, plan) = plan_of(&instance(""));
-    let routers = std::iter::repeat_n(&plan.engine.routers[0], 40);
-    let wanted = crate::adverts::sockets::wanted(routers, |_| None, |_| Some(4500));
-    assert_eq!(wanted.values().map(|it| it.buffer).collect::<Vec<_>>(), [Some(180_000)]);
 }
 
 #[test]

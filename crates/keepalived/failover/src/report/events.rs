@@ -1,11 +1,61 @@
 //! Converts engine events to records, which are kept for `explain` and logged.
 
-use control::Record;
-use role::{Routers, timestamp};
-use vrrp::{Engine, Event, EventKind};
+use control::{Record, Severity};
+use role::{Frame, Routers, log_record, timestamp};
+use vrrp::{Cause, Engine, Event, EventKind, FaultReason, State};
+
+use crate::plan::RouterPlan;
+use crate::tracking::Trackers;
+
+/// Logs and records an engine event.
+pub(crate) fn record_event(event: &Event, engine: &Engine, trackers: &Trackers, frame: &mut Frame) {
+    let mut record = of_event(event);
+    if is_notable(event) || frame.launch.options.detail > 0 {
+        log_record(&record);
+    }
+    // The log keeps its level and the line with the cause, which monitoring may search for.
+    if is_fault_by_planned_stop(event, engine, trackers) {
+        record.severity = Severity::Info;
+    }
+    frame.add_record_of(record, routers(event, engine));
+}
+
+/// Logs the `action` on a router's objects, as Keepalived does with `-D`.
+pub(crate) fn log_objects(RouterPlan { name, objects, .. }: &RouterPlan, action: &str) {
+    for (count, what) in [
+        (objects.advertised, "VIPs."),
+        (objects.addresses.len() - objects.advertised, "E-VIPs."),
+        (objects.routes.len(), "Virtual Routes"),
+        (objects.rules.len(), "Virtual Rules"),
+    ] {
+        if count > 0 {
+            log::info!("({name}) {action} {what}");
+        }
+    }
+}
+
+/// Whether a router enters FAULT only because the proxy was stopped on purpose.
+fn is_fault_by_planned_stop(event: &Event, engine: &Engine, trackers: &Trackers) -> bool {
+    let is_stop = |reason: &FaultReason| {
+        matches!(reason, FaultReason::Tracker { kind, name, .. }
+            if trackers.get(*kind, name).is_some_and(|it| it.is_stopped))
+    };
+    let are_stops = |reasons: &[FaultReason]| !reasons.is_empty() && reasons.iter().all(is_stop);
+    let EventKind::Transition { to: State::Fault, cause, .. } = &event.kind else {
+        return false;
+    };
+    match cause {
+        Cause::Fault { reasons } => are_stops(reasons),
+        Cause::Group { member, .. } => {
+            let member = engine.find(member).and_then(|it| engine.router(it));
+            member.is_some_and(|it| are_stops(&it.faults))
+        }
+        _ => false,
+    }
+}
 
 /// The record of an engine event.
-pub(crate) fn of_event(event: &Event) -> Record {
+fn of_event(event: &Event) -> Record {
     let (from, to) = match &event.kind {
         EventKind::Transition { from, to, .. } => (Some(*from), Some(*to)),
         EventKind::GroupTransition { to, .. } => (None, Some(*to)),
@@ -27,8 +77,9 @@ pub(crate) fn of_event(event: &Event) -> Record {
 
 /// The routers that an event is about, for merging the journals of several nodes: the one that advertised a change, and
 /// the one that received it.
-pub(crate) fn routers(event: &Event, engine: &Engine) -> Routers {
-    let speaks = matches!(event.kind, EventKind::Transition { .. } | EventKind::Yielding { .. });
+fn routers(event: &Event, engine: &Engine) -> Routers {
+    let is_advertised =
+        matches!(event.kind, EventKind::Transition { .. } | EventKind::Yielding { .. });
     let peer = match event.kind {
         EventKind::MasterResigned { from, .. }
         | EventKind::OtherResigned { from }
@@ -38,12 +89,12 @@ pub(crate) fn routers(event: &Event, engine: &Engine) -> Routers {
         EventKind::Yielded { successor, .. } => successor,
         _ => None,
     };
-    let own = event.router.filter(|_| speaks).and_then(|router| engine.source(router));
+    let own = event.router.filter(|_| is_advertised).and_then(|router| engine.source(router));
     Routers { own, peer }
 }
 
 /// Whether an event is logged even without `-D`.
-pub(crate) fn is_notable(event: &Event) -> bool {
+fn is_notable(event: &Event) -> bool {
     !matches!(
         event.kind,
         EventKind::AdvertTimeout { .. }

@@ -14,7 +14,7 @@ const ROUTE: &str = "0";
 
 /// The name (`ps -o comm`) of the process that has this port for addresses, routes and rules in our
 /// network namespace; `None` if that is unknown, or it has closed its socket.
-pub(crate) fn name_by_netlink_port(port: u32) -> Option<String> {
+pub(super) fn name_by_netlink_port(port: u32) -> Option<String> {
     has_port(port, port).then(|| name_of(port)).flatten()
 }
 

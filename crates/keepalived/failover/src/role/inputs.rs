@@ -1,73 +1,77 @@
-//! Handles inputs other than packets: supervisor commands, netlink events, worker reports and client requests.
-
-use std::time::Duration;
+//! Passes packets, supervisor commands, reports of threads and client requests to the engine and the parts.
 
 use control::Severity;
 use control::api::{Reply, Request, RouterRequest};
-use control::record::REMOVED;
-use control::supervisor::IPVS;
+use control::drain::exchange::Relay;
+use control::snapshot::Snapshot;
+use control::supervisor::{Dump, IPVS};
 use handover::Input;
-use netlink::MonitorEvent;
-use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerReport};
-use role::{ClientRequest, RoleCommand};
-use vrrp::{Announced, RouterId, TrackKind, TrackerState};
+use notify::event::Report;
+use role::{ClientRequest, RoleCommand, timestamp};
+use vrrp::{Announced, Changes, RouterId, Source, State, TrackKind, TrackerState};
 
-use crate::garp::Forwarding;
-use crate::kernel::{KernelNotice, Owner};
-use crate::report::netlink_port::name_by_netlink_port;
-use crate::role::Role;
+use super::Role;
+use crate::bfd::SessionReport;
+use crate::leaving::{self, Sender};
+use crate::report;
 use crate::tracking::Observation;
-use crate::vmac;
 
-/// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
-const SYSCTL_RUN: Duration = Duration::from_millis(250);
-
-/// How a program that removes addresses is kept from it.
-fn keep_off(program: Option<&str>) -> &'static str {
-    match program {
-        Some("systemd-network") => {
-            "in the .network file of the interface: KeepConfiguration=yes, and ManageForeignRoutes=no in \
-             networkd.conf"
-        }
-        // Nobody renews the lease of an unmanaged interface, or sets its address at the next start.
-        Some("NetworkManager") => {
-            "find out why it reconfigures the interface: journalctl -u NetworkManager; make the \
-             interface unmanaged only if something else sets its primary address"
-        }
-        Some(_) => "find out why it does this, or stop it",
-        None => {
-            "systemd-networkd and NetworkManager do this when they reconfigure an interface: for \
-             systemd-networkd set KeepConfiguration= or ManageForeignRoutes=no; for \
-             NetworkManager see its journal"
-        }
-    }
-}
-
-/// Maximum number of netlink events per turn, so that timers are not delayed.
-const EVENTS_AT_ONCE: usize = 4096;
+/// Maximum number of batches from one socket per turn, so that a flood does not delay the timers.
+const MAX_BATCHES: usize = 8;
 
 impl Role {
-    // ---- orders -----------------------------------------------------------------------------
+    // ---- packets, commands and reports ------------------------------------------------------
 
-    pub(crate) fn handle_orders(&mut self) {
-        while let Some(order) = self.frame.next_command() {
-            match order {
+    pub(super) fn receive_adverts(&mut self, token: u64) {
+        for _ in 0..MAX_BATCHES {
+            let now = self.now();
+            let more = self.receivers.receive(token, |interface, ifindex, datagram| {
+                if let Some(name) = interface.or_else(|| Some(&self.kernel.link_at(ifindex)?.name))
+                {
+                    let interface = self.ids.interface(name);
+                    self.engine.handle(vrrp::Input::Packet { interface, datagram }, now);
+                }
+            });
+            self.run_engine_outputs();
+            if !more {
+                break;
+            }
+        }
+    }
+
+    pub(super) fn receive_bfd(&mut self, token: u64) {
+        for _ in 0..self.bfd.max_batches() {
+            let more = self.bfd.receive(token, view!(self), &mut self.ids, &mut self.frame);
+            self.run_bfd_outputs();
+            if !more {
+                break;
+            }
+        }
+        // Only once, because it may save all sessions.
+        self.run_bfd();
+    }
+
+    pub(super) fn handle_commands(&mut self) {
+        while let Some(command) = self.frame.next_command() {
+            match command {
                 RoleCommand::Stop => self.stop(),
                 RoleCommand::Reload { generation, configuration } => {
-                    let outcome =
-                        self.keeping_sessions(|role| role.take_over(generation, &configuration));
+                    let outcome = self.while_busy(|role| role.reload(generation, &configuration));
                     self.frame.reloaded(generation, outcome);
                 }
-                RoleCommand::ReloadRefused => self.keep(),
+                RoleCommand::ReloadRefused => self.save_all(),
                 RoleCommand::EndChecks => self.frame.interrupt_checks(),
                 RoleCommand::Replaced => {
                     self.frame.interrupt_checks();
-                    self.dismiss_watchers();
-                    self.keep_sessions_for_successor();
+                    self.bfd.prepare_replacement(self.now().mono);
+                    self.run_bfd();
                 }
                 RoleCommand::Dump(what) => self.dump(what),
-                RoleCommand::Session { name, up } if name == IPVS => self.ipvs_reported(up),
-                // The supervisor tells other roles what this one has said.
+                RoleCommand::Session { name, up } if name == IPVS => {
+                    self.fitness.set_ipvs(up);
+                    self.report_fitness();
+                }
+                // The supervisor forwards our own BFD reports to all roles.
                 RoleCommand::Session { .. } => {}
                 RoleCommand::Orphaned => {
                     let _ = self.events.deregister(self.frame.channel());
@@ -75,331 +79,210 @@ impl Role {
                         let text = "the supervisor has exited; releasing the addresses".to_owned();
                         self.frame.note(Severity::Error, None, "orphaned", text, None);
                     }
-                    self.feed_handover([Input::Interrupt("the supervisor has exited".to_owned())]);
+                    self.interrupt_handover("the supervisor has exited".to_owned());
                     self.stop();
                 }
             }
         }
     }
 
-    // ---- the kernel -------------------------------------------------------------------------
-
-    pub(crate) fn handle_netlink_events(&mut self) {
-        let mut links_changed = Vec::new();
-        let mut addresses_changed = false;
-        for _ in 0..EVENTS_AT_ONCE {
-            let Some(event) = self.monitor.next() else { break };
-            let (now, by) = (self.now().mono, self.monitor.author());
-            match event {
-                MonitorEvent::LinkChanged(link) => {
-                    let (index, name) = (link.index, link.name.clone());
-                    let before = self.kernel.link_at(index).cloned();
-                    let news = before.as_ref().is_none_or(|old| {
-                        old.is_running() != link.is_running()
-                            || old.name != link.name
-                            || old.hw_address != link.hw_address
-                            || old.flags != link.flags
-                            || old.is_proto_down != link.is_proto_down
-                            || old.mtu != link.mtu
-                            || (old.kind, old.master) != (link.kind, link.master)
-                    });
-                    // It may be back, with the same index, from a moment in another namespace.
-                    if before.is_none() {
-                        self.devices.note_appeared(index);
-                    }
-                    if before.is_none_or(|old| !old.fits_ipv6() && link.fits_ipv6()) {
-                        self.adverts.sockets.groups_lost(index);
-                    }
-                    if let Some(old) = self.kernel.link_changed(link) {
-                        links_changed.push(old);
-                    }
-                    if news {
-                        links_changed.push(name);
+    pub(super) fn handle_thread_reports(&mut self) {
+        let reports = self.frame.tracker_reports();
+        // `notify_stop` may end a tracked service, and a FAULT would cut the script's time short.
+        if self.timers.resign.is_none() {
+            self.batch(|role| {
+                for report in &reports {
+                    if let Some(it) = role.trackers.evaluate(report, view!(role), &mut role.frame) {
+                        role.observe(it);
                     }
                 }
-                MonitorEvent::LinkRemoved(link) => {
-                    if let Some(name) = self.kernel.link_removed(link.index) {
-                        links_changed.push(name);
-                        addresses_changed = true;
-                    }
-                }
-                MonitorEvent::AddressAdded(address) => {
-                    self.address_log(&address, "added to");
-                    addresses_changed |= self.may_be_source(&address);
-                    let link =
-                        self.kernel.link_at(address.ifindex).filter(|_| address.ip.is_ipv6());
-                    if link.is_some_and(|it| self.devices.awaits_ipv6_of(&it.name)) {
-                        self.check_ipv6_soon();
-                    }
-                    self.kernel.address_added(address, now);
-                }
-                MonitorEvent::AddressRemoved(address) => {
-                    self.address_log(&address, "removed from");
-                    addresses_changed |= self.may_be_source(&address);
-                    self.kernel.address_removed(&address, by, now);
-                    if address.ip.is_ipv6() {
-                        self.check_ipv6_soon();
-                    }
-                }
-                MonitorEvent::RouteRemoved(route) => self.kernel.route_removed(&route, by, now),
-                MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
-                MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
-                MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
-                MonitorEvent::PathFilter(None) => self.check_path_filters_soon(),
-                MonitorEvent::PathFilter(Some(index)) => {
-                    if let Some(link) = self.kernel.link_at(index) {
-                        self.devices.reset_rp_filter(&self.model, &link.name);
-                    }
-                }
-                MonitorEvent::Overrun => {
-                    log::debug!("netlink events were lost; reloading the kernel state");
-                    self.read_kernel_again();
-                    break;
-                }
-            }
+            });
         }
-        if !links_changed.is_empty() {
-            self.links_changed(&links_changed);
+        for report in self.frame.failover_reports() {
+            self.handle_worker_report(report);
         }
-        if addresses_changed {
-            self.feed_sources();
+        self.firewall_check.collect(view!(self), &mut self.frame);
+        if self.duplicates.collect(view!(self), &mut self.frame) {
+            self.save_suspects();
         }
-        self.move_behind_host_address();
-        self.keep_ways();
-        self.tell_kernel_troubles();
-    }
-
-    /// Not at once, because `sysctl --system` may be under way; but soon, because a BACKUP hears no adverts meanwhile.
-    pub(crate) fn check_path_filters_soon(&mut self) {
-        let intervals = self.model.vrrp.iter().map(|it| it.advert_interval);
-        self.timers.path_filter = Some(self.now().mono + intervals.fold(SYSCTL_RUN, Duration::min));
-    }
-
-    /// The kernel does not tell that IPv6 is switched off. The signs are that addresses go, and that a BACKUP hears
-    /// nobody and takes over.
-    pub(crate) fn check_ipv6_soon(&mut self) {
-        if self.devices.has_ipv6() && self.timers.path_filter.is_none() {
-            self.check_path_filters_soon();
+        while let Some(names) = self.links.next_polled() {
+            self.update_links(&names);
+        }
+        while let Some(report) = self.leaving.next_report() {
+            self.handle_handover_report(report);
         }
     }
 
-    /// Whether a router may speak from this address. The virtual IP of one VRF may be the machine's own in another,
-    /// and that of an owner may be its only address.
-    fn may_be_source(&self, address: &netlink::Address) -> bool {
-        !self.kernel.is_virtual(address.ip)
-            || self.plan.sources.contains(&address.ip)
-            || !self.kernel.is_our_change(address)
-                && (self.model.vrrp.iter().any(|it| it.brings(address.ip))
-                    || !self.is_virtual_in_its_vrf(address))
-    }
-
-    /// All interfaces outside VRFs count as one VRF.
-    fn is_virtual_in_its_vrf(&self, address: &netlink::Address) -> bool {
-        let table = self.kernel.table_of(address.ifindex);
-        let table_of = |name| self.kernel.table_of(self.kernel.index_of(name)?);
-        let mut all = self.model.virtual_addresses();
-        all.any(|it| it.ip() == address.ip && it.device().and_then(table_of) == table)
-    }
-
-    fn address_log(&self, address: &netlink::Address, what: &str) {
-        if self.frame.launch.options.address_monitoring {
-            let name = self.kernel.link_at(address.ifindex).map_or("?", |l| l.name.as_str());
-            log::info!("address {}/{} {what} {name}", address.ip, address.prefix_len);
-        }
-    }
-
-    pub(crate) fn links_changed(&mut self, changed: &[String]) {
-        self.sync_devices();
-        self.sync_firewall();
-        self.promote_secondaries();
-        // Open sockets first, so that they exist when the engine learns that a link is up.
-        self.open_sockets();
-        // Ours count as missing while the interface below has another name, and get no event when that ends.
-        let is_back = |parent: &str| {
-            changed.iter().any(|it| it == parent) && self.kernel.link(parent).is_some()
-        };
-        let above = vmac::wanted(&self.model).into_iter().filter(|it| is_back(it.parent));
-        let above: Vec<String> = above.map(|it| it.name.to_owned()).collect();
-        self.feed_with_sources(&[changed, &above].concat());
-        for name in changed {
-            self.follow_mac(name);
-        }
-    }
-
-    /// Logs what the kernel refused and what others removed.
-    pub(crate) fn tell_kernel_troubles(&mut self) {
-        for told in self.kernel.take_notices() {
-            let (owner, severity, kind, text, hint) = match told {
-                KernelNotice::Refused { owner, text, error } => (
-                    owner,
-                    Severity::Error,
-                    "kernel-refused",
-                    format!("the kernel rejected {text}: {error}"),
-                    Some("retrying until it is added"),
-                ),
-                KernelNotice::Added { owner, text } => (
-                    owner,
-                    Severity::Info,
-                    "kernel-accepted",
-                    format!("{text} has now been added"),
-                    None,
-                ),
-                KernelNotice::Duplicate { owner, ip } => (
-                    owner,
-                    Severity::Info,
-                    "kernel-accepted",
-                    format!(
-                        "{ip} failed duplicate address detection, and was added again without it"
-                    ),
-                    None,
-                ),
-                KernelNotice::RemovalFailed { owner, text, error } => (
-                    owner,
-                    Severity::Error,
-                    "kernel-keeps",
-                    format!("cannot remove {text}: {error}"),
-                    Some("retrying until it is removed"),
-                ),
-                KernelNotice::Removed { owner, text, times, slowed, by } => {
-                    let slowly = if slowed { "; from now on once a second" } else { "" };
-                    let by = by.and_then(name_by_netlink_port);
-                    let hint = (times == 1 || by.is_some()).then(|| keep_off(by.as_deref()));
-                    let by = by.as_deref().unwrap_or("another program");
-                    (
-                        owner,
-                        Severity::Warning,
-                        REMOVED,
-                        format!(
-                            "{text} was removed by {by}; restoring it (occurrence {times}){slowly}"
-                        ),
-                        hint,
-                    )
-                }
-            };
-            let name = self.owner_name(owner);
-            let prefix = name.as_ref().map(|name| format!("({name}) ")).unwrap_or_default();
-            let hint = hint.map(str::to_owned);
-            self.frame.note(severity, name.as_deref(), kind, prefix + &text, hint);
-        }
-    }
-
-    pub(crate) fn owner_name(&self, owner: Owner) -> Option<String> {
-        match owner {
-            Owner::Static | Owner::Announced => None,
-            Owner::Router(router) => self.engine.config(router).map(|c| c.name.clone()),
-        }
-    }
-
-    // ---- the worker -------------------------------------------------------------------------
-
-    pub(crate) fn worker_report(&mut self, report: Report) {
+    fn handle_worker_report(&mut self, report: Report) {
         match report {
             Report::CheckOutput { name, line } => self.trackers.set_output(name, line),
-            Report::ProxyLeaves { parts } => self.proxy_leaves(&parts),
-            Report::ProxyLeft => self.proxy_left(),
+            Report::ProxyLeaves { parts } => self.proxy_stopping(&parts),
+            Report::ProxyLeft => self.proxy_stopped(),
             // The proxy would wait for the drain, and the script for the proxy.
             Report::ProxyStoppedByScript => {
-                self.feed_handover([Input::Interrupt(
-                    "a notify script stops the proxy".to_owned(),
-                )]);
+                self.interrupt_handover("a notify script stops the proxy".to_owned());
             }
-            Report::ProxyCrashLoop { active } => self.proxy_crash_loop_reported(active),
+            Report::ProxyCrashLoop { active } => {
+                self.fitness.set_proxy_crash_loop(active);
+                self.report_fitness();
+            }
             _ => {}
         }
     }
 
-    pub(crate) fn tracker_report(&mut self, report: &TrackerReport) {
-        let is_script = report.id.kind == TrackKind::Script;
-        if is_script && self.plan.unrunnable.iter().any(|(name, _)| *name == report.id.name) {
-            // A run from before the reload.
-            return;
+    /// The proxy with these parts is stopping, and waits until the instances that need it have moved.
+    fn proxy_stopping(&mut self, parts: &[String]) {
+        // A `notify_stop` that stops the proxy waits for this handover.
+        self.resign();
+        let dependents = leaving::proxy_dependents(parts, &self.model, &self.engine);
+        for &router in dependents.iter().filter(|&&it| self.engine.state(it) == Some(State::Master))
+        {
+            let name = view!(self).router_name(router);
+            log::info!("({name}) the proxy is stopping: handing over first");
         }
-        let detail = match &report.detail {
-            TrackerDetail::Unrunnable(reason) => reason.clone(),
-            TrackerDetail::InitFail => "counts as failed until its first results".to_owned(),
-            TrackerDetail::ScriptRun { run, in_a_row } => {
-                self.run_text(&report.id.name, run, *in_a_row)
-            }
-            TrackerDetail::File { path, content } => format!("{}: {content}", path.display()),
-            TrackerDetail::Processes { count, events } => format!(
-                "{count} processes{}",
-                if *events {
-                    ""
-                } else {
-                    ", polled because kernel process events are not available"
-                }
-            ),
-            TrackerDetail::Proxy(finding) => finding.to_string(),
-        };
-        let (kind, name, state) = (report.id.kind, &report.id.name, report.state);
-        let is_up = state == TrackerState::Up;
-        let stays =
-            !report.first && self.trackers.get(kind, name).is_some_and(|it| it.state == state);
-        let text = match (kind, is_up) {
-            (TrackKind::Script, _) if state == TrackerState::Absent => {
-                Some(format!("VRRP_Script({name}) cannot be run: {detail}"))
-            }
-            (TrackKind::Script, true) => Some(format!("VRRP_Script({name}) succeeded")),
-            (TrackKind::Script, false) => Some(format!("VRRP_Script({name}) failed ({detail})")),
-            (TrackKind::Process, true) if self.is_routing_daemon(name) => {
-                Some(format!("{name} is running: the announced addresses reach the routers"))
-            }
-            (TrackKind::Process, false) if self.is_routing_daemon(name) => Some(format!(
-                "{name} is not running: the announced addresses do not reach any router"
-            )),
-            (TrackKind::Process, true) => Some(format!("Quorum gained for tracked process {name}")),
-            (TrackKind::Process, false) => Some(format!("Quorum lost for tracked process {name}")),
-            // Another reason is no event: each stop would be told twice.
-            (TrackKind::Proxy, _) if !stays => Some(format!("track_proxy {name}: {detail}")),
-            _ => None,
-        };
-        let is_stopped = matches!(report.detail, TrackerDetail::Proxy(it) if it.is_planned_stop());
-        let (severity, word) = match is_up {
-            true => (Severity::Info, "tracker-up"),
-            false if is_stopped => (Severity::Info, "tracker-down"),
-            false => (Severity::Warning, "tracker-down"),
-        };
-        match text {
-            Some(text) => self.frame.note(severity, None, word, text, None),
-            None => log::debug!("track_{kind} {name}: {detail}"),
+        self.feed_handover([Input::ProxyStops(dependents)]);
+        self.anycast.proxy_stopping(parts, &self.model);
+        self.update_anycast();
+    }
+
+    pub(super) fn proxy_stopped(&mut self) {
+        self.feed_handover([Input::ProxyGone]);
+        self.anycast.proxy_stopped(&self.model);
+        self.update_anycast();
+    }
+
+    // ---- the engine's inputs ----------------------------------------------------------------
+
+    pub(super) fn feed_engine<'a>(&mut self, inputs: impl IntoIterator<Item = vrrp::Input<'a>>) {
+        let now = self.now();
+        inputs.into_iter().for_each(|input| self.engine.handle(input, now));
+    }
+
+    /// Passes all tracker states and sources that `report` produces to the engine as one input. One by one, they could
+    /// form a state that never existed: a router would briefly leave FAULT when only the reason changes.
+    pub(super) fn batch(&mut self, report: impl FnOnce(&mut Self)) {
+        if self.batch.is_some() {
+            return report(self);
         }
-        self.observe(kind, name, Observation { state, detail, is_stopped });
-        if matches!(report.detail, TrackerDetail::Proxy(ProxyFinding::CannotServe)) {
-            self.trackers.mark_unservable(name);
+        self.batch = Some(Changes::default());
+        report(self);
+        if let Some(changes) = self.batch.take() {
+            self.apply_changes(changes);
         }
     }
 
-    /// How a tracked script ended: its status, duration and user.
-    fn run_text(&self, name: &str, run: &Run, in_a_row: u32) -> String {
-        let times = if in_a_row > 1 { format!(", {in_a_row} in a row") } else { String::new() };
-        let Some(took) = run.took else {
-            return format!("{}{times}; determined without running the script", run.reason);
-        };
-        let mut text = run.outcome.to_string();
-        // The reason for a failed start is a sentence of its own.
-        if !matches!(run.outcome, Outcome::NotStarted(_)) {
-            text += &format!(" after {took:.0?}");
-            let script = self.model.scripts.iter().find(|script| script.name == name);
-            if let Some(user) = script.and_then(|script| script.script.user.as_ref()) {
-                text += &format!(" as user {}", user.user);
+    fn add_to_batch(&mut self, add: impl FnOnce(&mut Changes)) {
+        self.batch(|role| add(role.batch.get_or_insert_default()));
+    }
+
+    fn apply_changes(&mut self, changes: Changes) {
+        let has_trackers = !changes.trackers.is_empty();
+        if has_trackers || !changes.sources.is_empty() {
+            self.feed_engine([vrrp::Input::Changes(changes)]);
+        }
+        if has_trackers {
+            self.update_anycast();
+        }
+    }
+
+    /// Records the state of a tracked object, and reports it to the engine.
+    pub(super) fn observe(&mut self, observation: Observation) {
+        let (id, state) =
+            (self.ids.tracker(observation.kind, &observation.name), observation.state);
+        let time = timestamp(self.now().unix);
+        // A second state of one object is a later event, and must not hide the first.
+        let batch = self.batch.as_mut().filter(|it| it.trackers.contains_key(&id));
+        if let Some(earlier) = batch.map(std::mem::take) {
+            self.apply_changes(earlier);
+        }
+        self.trackers.set(observation, time);
+        self.add_to_batch(|changes| changes.trackers.extend([(id, state)]));
+    }
+
+    /// Reports the last state of every tracked object to the engine.
+    pub(super) fn report_all_trackers(&mut self) {
+        let now = self.now();
+        for (kind, name, status) in self.trackers.iter() {
+            let id = self.ids.tracker(kind, name);
+            self.engine.handle(vrrp::Input::Tracker { id, state: status.state }, now);
+        }
+        self.report_fitness();
+    }
+
+    /// Reports the conditions that no tracker reports: IPVS, a stable proxy, and the scripts that cannot be run.
+    fn report_fitness(&mut self) {
+        self.batch(|role| {
+            for (kind, name, state) in role.fitness.states(&role.plan) {
+                let id = role.ids.tracker(kind, name);
+                role.add_to_batch(|changes| changes.trackers.extend([(id, state)]));
             }
+            for (name, reason) in role.plan.unrunnable.clone() {
+                role.observe(Observation::new(
+                    TrackKind::Script,
+                    &name,
+                    TrackerState::Absent,
+                    reason.to_owned(),
+                ));
+            }
+        });
+    }
+
+    pub(super) fn report_session(&mut self, report: SessionReport) {
+        if let Some(observation) = report.for_routers {
+            self.observe(observation);
         }
-        text += &times;
-        if !run.reason.is_empty() {
-            text += &format!("; {}", run.reason);
+        if let Some(message) = report.for_checkers {
+            self.frame.send(&message);
         }
-        text
+    }
+
+    /// Reports these interfaces and all source addresses to the engine.
+    pub(super) fn update_links_and_sources(&mut self, names: &[String]) {
+        let masters = |role: &Self| role.routers.ids().filter(|&it| role.engine.holds(it)).count();
+        let before = masters(self);
+        self.batch(|role| {
+            role.update_links(names);
+            role.update_sources();
+        });
+        // Only a MASTER continues without its source address or its socket.
+        if masters(self) < before {
+            self.update_sources();
+        }
+    }
+
+    /// Reads the state of these interfaces. They share one timestamp, so that equal delays end together.
+    pub(super) fn update_links(&mut self, names: &[String]) {
+        let now = self.now().mono;
+        self.batch(|role| {
+            for name in names {
+                if let Some(is_up) =
+                    role.links.update(name, &role.kernel, &role.devices, &role.trackers, now)
+                {
+                    role.report_link(name, is_up);
+                }
+            }
+        });
+    }
+
+    pub(super) fn report_link(&mut self, name: &str, is_up: bool) {
+        let observation =
+            self.links.evaluate(name, is_up, &self.kernel, &self.trackers, &mut self.frame);
+        self.observe(observation);
+    }
+
+    pub(super) fn update_sources(&mut self) {
+        let sources = self.sources.update(view!(self), &self.devices, &self.receivers);
+        self.report_sources(sources);
+    }
+
+    pub(super) fn report_sources(&mut self, sources: Vec<(RouterId, Source)>) {
+        self.add_to_batch(|changes| changes.sources.extend(sources));
     }
 
     // ---- clients ----------------------------------------------------------------------------
 
-    pub(crate) fn handle_clients(&mut self) {
+    pub(super) fn handle_clients(&mut self) {
         while let Some(call) = self.frame.next_call::<RouterRequest>() {
-            if let ClientRequest::Own(request) = &call.asked
-                && let Some(order) = request.order()
-            {
-                self.frame.tell_order(request.instance(), &order, call.by);
-            }
             let reply = match call.asked {
                 ClientRequest::Common(Request::Status) => {
                     Reply::Snapshot(Box::new(self.snapshot()))
@@ -408,44 +291,15 @@ impl Role {
                     Reply::Records(self.frame.records.of(&subject))
                 }
                 ClientRequest::Common(_) => Reply::Records(self.frame.records.all()),
-                ClientRequest::Own(RouterRequest::Handover { instance, deadline }) => {
-                    if self.withdraw_announcement(&instance, &call.answer) {
-                        continue;
+                ClientRequest::Own(request) => {
+                    if let Some(order) = request.order() {
+                        self.frame.tell_order(request.instance(), &order, call.by);
                     }
-                    let result = self.hand_over(&instance, deadline, &call.answer);
-                    let Some(result) = result.transpose() else { continue };
-                    result.unwrap_or_else(Reply::Error)
-                }
-                ClientRequest::Own(RouterRequest::PreviewHandover { instance, deadline }) => {
-                    let Err(reason) = self.preview_handover(&instance, deadline, &call.answer)
+                    let Some(result) = self.handle_request(request, &call.answer).transpose()
                     else {
                         continue;
                     };
-                    Reply::Error(reason)
-                }
-                ClientRequest::Own(RouterRequest::Reclaim { instance }) => {
-                    match (self.announce_again(&instance), self.router_called(&instance)) {
-                        (Some(reply), _) => reply,
-                        (None, Err(reason)) => Reply::Error(reason),
-                        (None, Ok(router)) => {
-                            self.feed_handover([Input::Reclaim {
-                                router,
-                                client: (call.answer, instance),
-                            }]);
-                            continue;
-                        }
-                    }
-                }
-                ClientRequest::Own(RouterRequest::Relay { step }) => {
-                    self.relay(step, call.answer);
-                    continue;
-                }
-                ClientRequest::Own(RouterRequest::Announce { instance }) => {
-                    self.announce_once(&instance)
-                }
-                ClientRequest::Own(RouterRequest::Dump { what }) => {
-                    self.dump(what);
-                    Reply::Done("the file was written".to_owned())
+                    result.unwrap_or_else(Reply::Error)
                 }
             };
             // The client may have disconnected.
@@ -453,22 +307,101 @@ impl Role {
         }
     }
 
-    fn announce_once(&mut self, instance: &str) -> Reply {
-        let router = match self.router_called(instance) {
-            Ok(router) => router,
-            Err(reason) => return Reply::Error(reason),
-        };
-        self.announce(router, Announced::All, 1, &mut Forwarding::default());
-        Reply::Done(format!("the addresses that {instance} holds are announced"))
+    /// Returns `Ok(None)` if a part has taken over the reply.
+    fn handle_request(
+        &mut self,
+        request: RouterRequest,
+        client: &Sender,
+    ) -> Result<Option<Reply>, String> {
+        let mut reply = None;
+        match request {
+            RouterRequest::Handover { instance, .. } if self.anycast.withdraw(&instance) => {
+                self.update_anycast();
+                self.anycast.add_client(&instance, client);
+                self.save_anycast();
+            }
+            RouterRequest::Handover { instance, deadline } => {
+                let (view, is_stopping) = (view!(self), self.frame.is_stopping());
+                let router = view.requested_router(&instance)?;
+                reply = self.leaving.accept_handover(
+                    router,
+                    (client, &instance),
+                    deadline.is_some(),
+                    is_stopping,
+                    view,
+                )?;
+                self.feed_handover([Input::Handover { router, deadline }]);
+            }
+            RouterRequest::PreviewHandover { instance, deadline } => {
+                let router = view!(self).requested_router(&instance)?;
+                if self.engine.state(router) != Some(State::Master)
+                    || self.engine.is_yielding(router)
+                {
+                    return Err(leaving::not_master(&instance));
+                }
+                let client = (client.clone(), instance);
+                self.feed_handover([Input::Preview { router, deadline, client }]);
+            }
+            RouterRequest::Reclaim { instance } if self.anycast.undo_withdrawal(&instance) => {
+                self.update_anycast();
+                self.save_anycast();
+                reply = Some(Reply::Done(format!(
+                    "{instance} is announced whenever this node can serve"
+                )));
+            }
+            RouterRequest::Reclaim { instance } => {
+                let router = view!(self).requested_router(&instance)?;
+                self.feed_handover([Input::Reclaim { router, client: (client.clone(), instance) }]);
+            }
+            RouterRequest::Relay { step: Relay::Fetch } => self.leaving.fetch(client.clone()),
+            RouterRequest::Relay { step: Relay::Deliver(message) } => {
+                let client = (client.clone(), String::new());
+                self.feed_handover([Input::Message { message, client }]);
+            }
+            RouterRequest::Relay { step: Relay::Report { node, sequence, result } } => {
+                let proofs =
+                    result.as_ref().map(|it| self.leaving.proofs(it.token)).unwrap_or_default();
+                self.feed_handover([Input::Response { node, sequence, result, proofs }]);
+                reply = Some(Reply::Done(String::new()));
+            }
+            RouterRequest::Announce { instance } => {
+                let router = view!(self).requested_router(&instance)?;
+                self.announcer.queue(&[(router, Announced::All, 1)], view!(self));
+                reply =
+                    Some(Reply::Done(format!("the addresses that {instance} holds are announced")));
+            }
+            RouterRequest::Dump { what } => {
+                self.dump(what);
+                reply = Some(Reply::Done("the file was written".to_owned()));
+            }
+        }
+        Ok(reply)
     }
 
-    /// The router of this name. A sync group follows any of its members.
-    pub(crate) fn router_called(&self, name: &str) -> Result<RouterId, String> {
-        let member = || {
-            let groups = self.engine.snapshot(self.now()).groups;
-            groups.iter().find(|group| group.name == name)?.members.first().copied()
-        };
-        let found = self.engine.find(name).or_else(member);
-        found.ok_or_else(|| format!("there is no vrrp_instance {name}"))
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let (view, now) = (view!(self), self.now());
+        let Self { trackers, links, frame, .. } = self;
+        let mut snapshot = report::snapshot(view, trackers, links, frame, |router, instance| {
+            if router.state == State::Master {
+                instance.watched_by = self.bfd.watchers(router, view.engine);
+            }
+            instance.duplicates = self.duplicates.of(router);
+            instance.barriers = self.firewall_check.of(&router.name);
+            self.leaving.report(instance, view, now.mono);
+        });
+        snapshot.announcements = self.anycast.report(view, trackers, &frame.records);
+        snapshot.sessions = self.bfd.report(&self.ids, now);
+        snapshot.notices.extend_from_slice(self.devices.errors());
+        snapshot.notices.extend(self.firewall.error());
+        snapshot.notices.extend(self.bfd.notices());
+        snapshot.notices.extend(self.sync_daemons.notice());
+        snapshot
+    }
+
+    fn dump(&mut self, what: Dump) {
+        report::write_dump(what, &self.snapshot(), &self.model, &self.trackers, &mut self.frame);
+        if what == Dump::StatsAndClear {
+            self.engine.clear_statistics();
+        }
     }
 }

@@ -1,196 +1,268 @@
-//! Starts the role, and reports interfaces and source addresses to the engine.
+//! Starts, reloads and stops the role.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
+use std::collections::HashSet;
+use std::fs::File;
+use std::sync::Arc;
 use std::time::Duration;
 
-use control::Severity;
+use control::supervisor::FromRole;
+use keepalived_conf::model::Model;
+use netlink::{Monitor, Netlink};
+use notify::event::KnownTrackers;
+use notify::settings::WorkerConfig;
 use notify::webhook::WebhookConfig;
-use role::{StartError, timestamp};
-use vrrp::{Input, Output, TrackKind, TrackerState};
+use role::{Frame, Inherited, StartError, failed, receive_buffer};
+use sys::arp::FrameSocket;
+use sys::caps::Capability;
+use sys::clock::Clock;
+use sys::event_loop::{EventLoop, Interest};
+use vrrp::{Engine, EventKind, Input, Notify, NotifyKind, Output, State};
 
-use crate::adverts::sockets;
-use crate::kernel::{Goal, KernelState, Owner};
-use crate::plan::{self, Machine};
-use crate::role::Role;
-use crate::tracking::linkbeat::Linkbeat;
-use crate::tracking::{Observation, SavedTrackers, Trackers};
+use super::{CHANNEL, MONITOR, Role, SIGNALS, Timers};
+use crate::adverts::Receivers;
+use crate::anycast::{self, Anycast};
+use crate::bfd::Bfd;
+use crate::diagnosis::Duplicates;
+use crate::garp::{self, Announcer};
+use crate::kernel::{KernelState, Owner};
+use crate::leaving::Leaving;
+use crate::monitor::KernelMonitor;
+use crate::plan::{self, Ids, Plan, Routers};
+use crate::store::Store;
+use crate::tracking::{Links, Trackers};
+use crate::vmac::{self, Devices};
+use crate::{notifications, report};
 
-/// So long a MASTER keeps a configured source address that is gone.
-const SOURCE_GRACE: Duration = Duration::from_secs(3);
+/// An upper bound for the number of threads: each client has one.
+const THREADS: u8 = 128;
+/// Enough for all clients and scripts, and the sockets of hundreds of interfaces.
+const DESCRIPTORS: u16 = 1024;
+/// The required capabilities, and what fails without each.
+const REQUIRED: &[(Capability, &str)] = &[
+    (Capability::NetAdmin, "CAP_NET_ADMIN: addresses cannot be set"),
+    (Capability::NetRaw, "CAP_NET_RAW: no VRRP packet can be sent or received"),
+];
 /// Maximum number of routers whose inputs are in the journal: each takes some 3 KB at the start.
-const RECORDED: usize = 256;
+const MAX_RECORDED_ROUTERS: usize = 256;
 
-impl Machine for KernelState {
-    fn mtu(&self, interface: &str) -> Option<u32> {
-        self.link(interface).map(|link| link.mtu)
-    }
-
-    fn is_running(&self, interface: &str) -> bool {
-        self.link(interface).is_some_and(netlink::Link::is_running)
-    }
-
-    fn mac(&self, interface: &str) -> Option<[u8; 6]> {
-        self.link(interface)?.hw_address.as_slice().try_into().ok()
-    }
-
-    fn vrf_table(&self, interface: &str) -> Option<u32> {
-        self.link(interface)?.vrf_table()
-    }
-
-    fn source(&self, interface: &str, family: vrrp::Family) -> Option<IpAddr> {
-        use netlink::AddressFlags;
-        let all = self.addresses_of(interface);
-        // A node that holds a virtual address drops adverts from it, so another address of its subnet is better. One
-        // of another subnet is not: `rp_filter` may drop it, and BFD may have no route to it.
-        let first = all.clone().find(|a| a.ip.is_ipv4());
-        let listed = first.filter(|a| self.is_virtual(a.ip) && self.is_host_address(a));
-        let better = listed.and_then(|listed| {
-            let mut plain = all.clone().filter(|a| !self.is_virtual(a.ip));
-            plain.find(|a| netlink::Network::new(a.ip, a.prefix_len).contains(&listed.ip))
-        });
-        better
-            .into_iter()
-            .chain(all.filter(|a| !self.is_virtual(a.ip) || self.is_host_address(a)))
-            .filter(|a| !a.flags.contains(AddressFlags::DADFAILED))
-            .map(|a| a.ip)
-            .find(|ip| match (family, ip) {
-                (vrrp::Family::V4, IpAddr::V4(_)) => true,
-                (vrrp::Family::V6, IpAddr::V6(ip)) => ip.is_unicast_link_local(),
-                _ => false,
-            })
-    }
-
-    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool {
-        self.receives_at(address, interface)
-    }
-
-    fn has_address(&self, address: IpAddr) -> bool {
-        self.has_address(address)
-    }
-
-    fn counts_as_own(&self, address: IpAddr) -> bool {
-        self.counts_as_own(address)
-    }
-}
+/// The part of the supervisor's timeout that is reserved for removing addresses, the last scripts and the FIFOs.
+const CLEANUP_RESERVE: Duration = Duration::from_secs(2);
+/// The longest wait for the STOP scripts before a resignation. Keepalived ends them after this time.
+const STOP_SCRIPTS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for scripts after a release: well within the supervisor's timeout for that.
+const RELEASE_SCRIPTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The kernel reports twice that a multicast group was left, the second time within a second.
+const GROUP_LEAVE_TIME: Duration = Duration::from_millis(1100);
 
 impl Role {
-    pub(crate) fn begin(&mut self) -> Result<(), StartError> {
-        self.advertise_first();
+    // ---- start ------------------------------------------------------------------------------
+
+    /// Initialises the role; nothing is sent yet.
+    ///
+    /// # Errors
+    /// The configuration or the kernel prevents the role from working.
+    pub fn new(inherited: Inherited) -> Result<Self, StartError> {
+        let Inherited { launch, configuration, channel, store } = inherited;
+        sys::memory::separate_heaps(THREADS);
+        sys::limits::reserve_descriptors(&configuration, DESCRIPTORS);
+        let mut model = plan::read_model(&configuration).map_err(StartError::Configuration)?;
+        let mut optional = vec![Capability::SysPtrace];
+        // A reload may add `lvs_sync_daemon`, which runs in that namespace.
+        optional.extend(model.global.ipvs_namespace().map(|_| Capability::SysAdmin));
+        role::drop_capabilities(&optional, REQUIRED);
+        let (store, previous) = Store::open(store).map_err(failed("state store"))?;
+        let saved = store.general();
+
+        let events = EventLoop::new(Clock::Boottime).map_err(failed("event loop"))?;
+        let waker = events.waker();
+        let mut frame = Frame::new(launch, channel, Arc::new(move || waker.wake()))
+            .map_err(failed("signals"))?;
+        frame.reload_refused.clone_from(&saved.reload_refused);
+        // A release runs only the STOP scripts.
+        if !frame.launch.release {
+            frame.backlog = previous.backlog;
+        }
+        events.register(frame.channel(), CHANNEL, Interest::Readable).map_err(failed("channel"))?;
+        events.register(frame.signals(), SIGNALS, Interest::Readable).map_err(failed("signals"))?;
+
+        // Open the monitor first, so that changes during the dump are not lost.
+        let buffers = &model.global.buffers;
+        let monitor = Monitor::with(plan::monitored(&model), receive_buffer(&buffers.vrrp_monitor))
+            .map_err(failed("netlink"))?;
+        events.register(&monitor, MONITOR, Interest::Readable).map_err(failed("monitor"))?;
+        let netlink =
+            Netlink::with(receive_buffer(&buffers.vrrp_command)).map_err(failed("netlink"))?;
+        let mut kernel = KernelState::new(Box::new(netlink)).map_err(failed("netlink"))?;
+        let frames = FrameSocket::open().map_err(failed("packet socket"))?;
+        if previous.exists {
+            kernel.inherit(&saved.unmarked);
+            kernel.inherit_hop_interfaces(saved.ways.clone());
+        }
+        let mut devices = Devices::resume(store.devices());
+        devices.prepare(&mut model, &mut kernel);
+        if !frame.launch.release {
+            devices.create(&model, &mut kernel);
+        }
+
+        let mut ids = Ids::default();
+        let mut plan = Plan::new(&model, &mut ids, &mut kernel);
+        let (engine_config, now) = (std::mem::take(&mut plan.engine), crate::view::now(&events));
+        // A resumed engine would start its routers before the startup delay has ended.
+        let start = saved.begins.filter(|at| now.mono < *at);
+        let engine = if previous.routers.is_empty() || start.is_some() {
+            Engine::new(engine_config, now)
+        } else {
+            Engine::resume(engine_config, &previous.routers, now)
+        };
+        let (trackers, options) = (Trackers::resume(previous.trackers), &frame.launch.options);
+        let mut role = Self {
+            routers: Routers::of(&engine),
+            monitor: KernelMonitor::new(monitor, options.address_monitoring),
+            firewall: Default::default(),
+            receivers: Receivers::new(),
+            senders: Default::default(),
+            bfd: Bfd::new(previous.sessions, options.no_bfd),
+            announcer: Announcer::new(frames),
+            links: Links::new(&model, &plan, &trackers),
+            sources: Default::default(),
+            fitness: Default::default(),
+            notifications: Default::default(),
+            leaving: Leaving::new(&events.waker()),
+            anycast: Anycast::resume(&saved.announcements),
+            stalls: Default::default(),
+            firewall_check: Default::default(),
+            duplicates: Duplicates::resume(&saved.suspects, now.mono),
+            scheduling: Default::default(),
+            sync_daemons: Default::default(),
+            timers: Timers { start, ..Timers::default() },
+            batch: None,
+            deferred: Vec::new(),
+            unlogged: Vec::new(),
+            stopped: false,
+            frame,
+            model,
+            plan,
+            ids,
+            engine,
+            kernel,
+            devices,
+            trackers,
+            store,
+            events,
+        };
+        role.define_objects();
+        role.report_all_trackers();
+        Ok(role)
+    }
+
+    pub(super) fn start(&mut self) -> Result<(), StartError> {
+        self.send_resumed_adverts();
         self.frame.resume_records(self.store.records());
-        self.forget_the_removed();
+        self.forget_removed();
         self.start_journal();
         let (mut worker, known) = (self.plan.worker.clone(), self.trackers.worker_states());
         worker.doubted = self.trackers.unservable_parts();
-        self.frame.start_worker(worker, known, &self.store.kept().fifos)?;
-        self.set_up_mail();
+        self.frame.start_worker(worker, known, &self.store.general().fifos)?;
+        self.notifications.set_up_mail(&self.model, &mut self.frame);
         self.frame.listen();
-        // One packet with the usual multiplier would end the wait that the process before has asked for.
-        self.keeping_sessions(|role| {
-            role.configure_sessions(!role.frame.launch.goes_on());
+        // One BFD packet with the usual multiplier would end the wait that the previous process has requested.
+        self.while_busy(|role| {
+            role.configure_bfd(!role.frame.launch.goes_on());
             role.set_up_machine();
         });
         Ok(())
     }
 
-    /// Brings the kernel in line with the configuration, and starts the engine.
-    fn set_up_machine(&mut self) {
-        self.sync_daemons.configure(&self.model);
-        self.follow_sync_daemon();
-        for notice in &self.plan.notices {
-            log::warn!("{notice}");
-        }
-        self.ask_for_links();
-        // After the other threads have started, because they would inherit this.
-        self.tuning.apply(&self.model.global);
-        self.resume_punctuality();
-        self.promote_secondaries();
-        self.sync_devices();
-        self.devices.assume_garp_ignored(&self.kernel);
-        self.devices.reset_rp_filters(&self.model, &self.kernel);
-        self.recall_lost_addresses();
-        self.kernel.hold(Owner::Static);
-        for &router in self.routers.ids.iter().filter(|&&router| self.engine.holds(router)) {
-            self.kernel.hold(Owner::Router(router));
-        }
-        self.sweep_routers();
-        self.resume_handover();
-        // Now that it is known what is held: the rules of an earlier process are replaced.
-        self.sync_firewall();
-        self.begin_anycast(self.timers.begin.is_some() || !self.startup_delay().is_zero());
-        self.flush_kernel();
-        self.open_sockets();
-        self.feed_interfaces();
-        self.log_fitness();
-        let mono = self.now().mono;
-        let delay =
-            self.timers.begin.take().map_or_else(|| self.startup_delay(), |at| at.since(mono));
-        if delay.is_zero() {
-            self.start_engine();
-        } else {
-            log::info!("Delaying startup for {:.6} seconds", delay.as_secs_f64());
-            self.timers.begin = Some(mono + delay);
-            self.store.update(|kept| kept.begins = Some(mono + delay));
-        }
-        // The reader is new, and the lines that the one before it had not read may be gone.
-        if self.frame.launch.goes_on() && self.model.global.fifo_write_states_on_reload {
-            self.repeat_states();
-            self.send_notifications();
-        }
-        self.keep();
-        if self.frame.logs_configuration() {
-            self.log_data();
-        }
-        self.frame.ready();
-        sys::memory::give_back();
-    }
-
-    /// Removes what an earlier process has left of routers that do not hold: a backup that has the addresses would
-    /// answer for the master.
-    pub(crate) fn sweep_routers(&mut self) {
-        for &router in &self.routers.ids {
-            self.kernel.sweep(Owner::Router(router));
-        }
-    }
-
-    /// Starts the journal, and the recording of what decides.
-    pub(crate) fn start_journal(&mut self) {
-        let global = &self.model.global;
-        let webhooks = WebhookConfig::of(&global.webhooks);
-        self.frame.start_journal(global.router_id.as_deref(), webhooks);
-        self.record_inputs();
-    }
-
-    /// Records what decides, for `standfast replay`. It begins with the state of all routers, which must
-    /// leave room for events.
-    pub(crate) fn record_inputs(&mut self) {
-        if self.frame.has_journal() && self.routers.ids.len() <= RECORDED {
-            self.engine.record();
-        } else {
-            self.engine.stop_recording();
-        }
-    }
-
-    /// A master that restarts after a crash is already late: send its adverts before anything else.
-    fn advertise_first(&mut self) {
+    /// Sends the adverts of resumed masters before anything else, because they are already late.
+    fn send_resumed_adverts(&mut self) {
         let mut transmits = Vec::new();
         while let Some(output) = self.engine.poll_output() {
             match output {
-                // Who resigns must hear the answer, which comes at once: that waits until sockets are open.
-                Output::Transmit(transmit) if !self.engine.is_yielding(transmit.router) => {
-                    transmits.push(transmit);
-                }
-                other => self.begun.push(other),
+                // A resignation waits until the sockets are open, because the response comes immediately.
+                Output::Transmit(it) if !self.engine.is_yielding(it.router) => transmits.push(it),
+                other => self.deferred.push(other),
             }
         }
         self.transmit(&transmits);
     }
 
-    pub(crate) fn start_engine(&mut self) {
-        let now = self.now();
-        self.engine.handle(Input::Start, now);
-        self.carry_out();
-        self.end_anycast_delay();
+    /// Applies the configuration to the kernel, and starts the engine.
+    fn set_up_machine(&mut self) {
+        self.sync_daemons.configure(&self.model);
+        self.update_sync_daemons();
+        for notice in &self.plan.notices {
+            log::warn!("{notice}");
+        }
+        self.links.configure_polling(&self.model, self.events.waker());
+        // After the other threads have started, because they would inherit this.
+        self.scheduling.apply(&self.model.global);
+        // Resumed sessions are up without a state change.
+        if self.bfd.has_session_up() {
+            self.scheduling.request_realtime();
+        }
+        self.promote_secondaries();
+        self.sync_devices();
+        self.devices.assume_garp_ignored(&self.kernel);
+        self.devices.reset_rp_filters(&self.model, &self.kernel);
+        self.notifications.resume_lost(&self.store.general().lost, view!(self));
+        self.save_lost_addresses();
+        self.kernel.hold(Owner::Static);
+        for router in self.routers.ids().filter(|&router| self.engine.holds(router)) {
+            self.kernel.hold(Owner::Router(router));
+        }
+        self.sweep_routers();
+        let saved = self.store.general();
+        self.leaving.resume(saved.drains.clone(), saved.departing.clone(), &self.engine);
+        self.feed_handover([handover::Input::Holding]);
+        // The held addresses are known now, so the rules of an earlier process can be replaced.
+        self.sync_firewall();
+        self.start_anycast();
+        self.flush_kernel();
+        self.open_sockets();
+        self.update_links_and_sources(&self.plan.interface_names());
+        self.fitness.log_change(&self.engine, &self.trackers, &mut self.frame);
+        self.start_engine_after_delay();
+        // The FIFO's reader is new, and the lines that its predecessor had not read may be lost.
+        if self.frame.launch.goes_on() && self.model.global.fifo_write_states_on_reload {
+            notifications::repeat_states(view!(self), &mut self.frame);
+            self.notifications.flush(view!(self), &self.leaving, &mut self.frame);
+        }
+        self.save_all();
+        if self.frame.logs_configuration() {
+            role::dump::log_dump(&report::data_dump(&self.snapshot(), &self.model.global));
+        }
+        self.frame.ready();
+        sys::memory::give_back();
+    }
+
+    fn start_anycast(&mut self) {
+        self.anycast.set_delayed(self.timers.start.is_some() || !self.startup_delay().is_zero());
+        self.anycast.configure(&self.plan, self.now());
+        self.save_anycast();
+        // Hold all addresses first, to take over those that an earlier process announced.
+        self.kernel.define(Owner::Announced, anycast::addresses(&self.model.announcements));
+        self.kernel.hold(Owner::Announced);
+        self.update_anycast();
+        self.kernel.define(Owner::Announced, self.anycast.announced(&self.model));
+    }
+
+    fn start_engine_after_delay(&mut self) {
+        let now = self.now().mono;
+        let delay =
+            self.timers.start.take().map_or_else(|| self.startup_delay(), |at| at.since(now));
+        if delay.is_zero() {
+            return self.start_engine();
+        }
+        log::info!("Delaying startup for {:.6} seconds", delay.as_secs_f64());
+        self.timers.start = Some(now + delay);
+        self.store.update(|it| it.begins = Some(now + delay));
+    }
+
+    pub(super) fn start_engine(&mut self) {
+        self.feed_engine([Input::Start]);
+        self.run_engine_outputs();
+        self.anycast.set_delayed(false);
+        self.update_anycast();
     }
 
     /// The longer of `vrrp_startup_delay` and `vrrp_delay_after_boot`; zero after a crash or upgrade.
@@ -199,233 +271,309 @@ impl Role {
             return Duration::ZERO;
         }
         let vrrp = &self.model.global.vrrp;
-        let boot = vrrp.delay_after_boot.saturating_sub(sys::clock::since_boot());
-        vrrp.startup_delay.max(boot)
+        vrrp.startup_delay.max(vrrp.delay_after_boot.saturating_sub(sys::clock::since_boot()))
     }
 
-    /// `promote_secondaries`: without it the kernel drops all secondary addresses of a subnet
-    /// together with the primary one.
-    pub(crate) fn promote_secondaries(&mut self) {
-        for router in self.plan.routers.iter().filter(|r| r.model.promote_secondaries) {
-            // For an interface that appears later, it is set then.
-            let name = router.model.interface.as_deref();
-            if let Some(name) = name.filter(|name| self.kernel.index_of(name).is_some()) {
-                self.devices.promote_secondaries(name);
-            }
-        }
+    fn start_journal(&mut self) {
+        let global = &self.model.global;
+        self.frame.start_journal(global.router_id.as_deref(), WebhookConfig::of(&global.webhooks));
+        self.record_inputs();
     }
 
-    /// The machine's own addresses have come after ours, as when its network was restarted: ours go behind them.
-    /// Addresses that stand behind one of ours stay when that goes.
-    pub(crate) fn move_behind_host_address(&mut self) {
-        for index in self.kernel.take_misordered() {
-            let name = self.kernel.link_at(index).map(|link| link.name.clone());
-            if name.is_some_and(|name| self.devices.promote_secondaries(&name)) {
-                self.keep_devices();
-                let now = self.now().mono;
-                self.kernel.move_behind_host_address(index, now);
-            }
-        }
-    }
-
-    pub(crate) fn define_objects(&mut self) {
-        self.kernel.define(Owner::Static, self.plan.statics.clone());
-        for &router in &self.routers.ids {
-            if let Some(objects) = self.objects_of(router) {
-                self.kernel.define(Owner::Router(router), objects);
-            }
-        }
-    }
-
-    pub(crate) fn open_sockets(&mut self) {
-        let vrrp = &self.model.global.vrrp;
-        let routers = self.routers.ids.iter().filter_map(|&id| self.engine.config(id));
-        let by_name: HashMap<&str, &plan::RouterPlan> =
-            self.plan.routers.iter().map(|p| (p.name.as_str(), p)).collect();
-        let device =
-            |router: &vrrp::RouterConfig| by_name.get(router.name.as_str())?.transmit.clone();
-        let wanted = sockets::wanted(routers, device, |router| {
-            let own = by_name.get(router.name.as_str()).and_then(|p| p.model.rx_buffer);
-            use keepalived_conf::model::global::RxBufsPolicy;
-            let multiplier = vrrp.rx_bufs_multiplier;
-            let by_policy = vrrp.rx_bufs_policy.map(|policy| match policy {
-                RxBufsPolicy::Mtu => router.mtu.saturating_mul(multiplier),
-                RxBufsPolicy::Advert => {
-                    // Headers and authentication included, the kernel's overhead excluded.
-                    (router.addresses.len() as u32 * 16 + 128).saturating_mul(multiplier)
-                }
-                RxBufsPolicy::Bytes(bytes) => bytes,
-            });
-            own.or(by_policy).map(|bytes| bytes as usize)
-        });
-        let index_of = |name: &str| self.kernel.index_of(name);
-        for text in self.adverts.sockets.sync(&wanted, &index_of, &self.events) {
-            log::error!("{text}");
-        }
-        let now = self.now().mono;
-        self.kernel.record_attempt(Goal::Sockets, self.adverts.sockets.is_complete(), now);
-    }
-
-    /// Reports every interface and source address to the engine.
-    pub(crate) fn feed_interfaces(&mut self) {
-        self.feed_with_sources(&self.interface_names());
-    }
-
-    /// The names of all interfaces that count.
-    pub(crate) fn interface_names(&self) -> Vec<String> {
-        self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Reports these interfaces and all source addresses to the engine.
-    pub(crate) fn feed_with_sources(&mut self, interfaces: &[String]) {
-        let holders =
-            |role: &Self| role.routers.ids.iter().filter(|&&it| role.engine.holds(it)).count();
-        let before = holders(self);
-        self.together(|role| {
-            role.feed_links(interfaces);
-            role.feed_sources();
-        });
-        // Only a MASTER goes on without its source address or its socket.
-        if holders(self) < before {
-            self.feed_sources();
-        }
-    }
-
-    fn interface_works(&self, name: &str) -> bool {
-        // One of our interfaces is not reported as running immediately; it has the carrier of its
-        // parent, which is watched too, unless somebody has taken that away.
-        let works = |link: &netlink::Link| {
-            let is_on = link.flags.contains(netlink::LinkFlags::UP) && !link.is_proto_down;
-            link.is_running() || (is_on && self.devices.is_managed(&link.name))
-        };
-        self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name)
-    }
-
-    /// Updates the state of these interfaces. Equal delays end at the same time.
-    pub(crate) fn feed_links(&mut self, names: &[String]) {
-        let now = self.now().mono;
-        self.together(|role| {
-            for name in names {
-                let works = role.interface_works(name);
-                let known = role.trackers.get(TrackKind::Interface, name).map(|it| it.state);
-                // One that is down may come or go.
-                let before = match role.kernel.link(name) {
-                    Some(_) => TrackerState::Absent,
-                    None => TrackerState::Down,
-                };
-                let has_come_or_gone = (known == Some(before)).then_some(false);
-                if let Some(up) = role.interfaces.set(name, works, now).or(has_come_or_gone) {
-                    role.interface_is(name, up);
-                }
-            }
-        });
-    }
-
-    pub(crate) fn interface_is(&mut self, name: &str, up: bool) {
-        let state = match up {
-            true => TrackerState::Up,
-            false if self.kernel.link(name).is_none() => TrackerState::Absent,
-            false => TrackerState::Down,
-        };
-        let detail = match (up, self.kernel.link(name)) {
-            (true, _) => String::new(),
-            (false, None) => "it does not exist".to_owned(),
-            (false, Some(link)) if !link.flags.contains(netlink::LinkFlags::UP) => {
-                "it is administratively down".to_owned()
-            }
-            (false, Some(link)) if link.is_running() && self.linkbeat.is_lost(name) => {
-                "its driver reports no link".to_owned()
-            }
-            (false, Some(_)) => "it has no carrier".to_owned(),
-        };
-        let before = self.trackers.get(TrackKind::Interface, name).map(|fact| fact.state);
-        if before != Some(state) && (before.is_some() || !up) {
-            let (severity, kind, text) = match up {
-                true => (Severity::Info, "tracker-up", format!("interface {name} is up again")),
-                false => (Severity::Warning, "tracker-down", format!("interface {name}: {detail}")),
-            };
-            self.frame.note(severity, None, kind, text, None);
-        }
-        self.tracker_is(TrackKind::Interface, name, state, detail);
-    }
-
-    pub(crate) fn tracker_is(
-        &mut self,
-        kind: TrackKind,
-        name: &str,
-        state: TrackerState,
-        detail: String,
-    ) {
-        self.observe(kind, name, Observation { state, detail, is_stopped: false });
-    }
-
-    pub(crate) fn observe(&mut self, kind: TrackKind, name: &str, observation: Observation) {
-        let (id, now, state) = (self.ids.tracker(kind, name), self.now(), observation.state);
-        self.decide_earlier_state(id);
-        self.trackers.set(kind, name, observation, timestamp(now.unix));
-        self.report_tracker(id, state);
-    }
-
-    /// Tracked objects keep their state from an earlier process until there is a new result.
-    pub(crate) fn recall_trackers(&mut self, kept: SavedTrackers) {
-        self.trackers = Trackers::resume(kept);
-        let was_up = |name: &str| {
-            Some(self.trackers.get(TrackKind::Interface, name)?.state == TrackerState::Up)
-        };
-        self.interfaces.resume(was_up);
-        self.linkbeat = Linkbeat::resume(&self.model, |name| was_up(name) == Some(false));
-        self.feed_trackers();
-    }
-
-    /// Reports the last state of every tracked object to the engine.
-    pub(crate) fn feed_trackers(&mut self) {
-        let now = self.now();
-        for (kind, name, fact) in self.trackers.iter() {
-            let id = self.ids.tracker(kind, name);
-            self.engine.handle(Input::Tracker { id, state: fact.state }, now);
-        }
-        self.feed_needs();
-    }
-
-    /// Reports the current source addresses of all routers to the engine. A MASTER keeps a configured one that it
-    /// loses for a moment: network managers take addresses away and set them again, and its peers hear it
-    /// meanwhile. It does not hear them, so the moment ends.
-    pub(crate) fn feed_sources(&mut self) {
-        if self.feed_sources_but_keep(true) {
-            let end = self.now().mono + SOURCE_GRACE;
-            self.timers.source.get_or_insert(end);
+    /// Records the engine's inputs for `standfast replay`. A recording starts with the state of all routers, which must
+    /// leave room for events in the journal.
+    pub(super) fn record_inputs(&mut self) {
+        if self.frame.has_journal() && self.routers.ids().len() <= MAX_RECORDED_ROUTERS {
+            self.engine.record();
         } else {
-            self.timers.source = None;
+            self.engine.stop_recording();
         }
     }
 
-    /// Returns whether a MASTER has kept a lost address, if that is allowed.
-    pub(crate) fn feed_sources_but_keep(&mut self, may_keep: bool) -> bool {
-        let mut sources = Vec::new();
-        let mut has_kept = false;
-        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            let is_ipv6 = plan.model.family == vrrp::Family::V6;
-            let device = plan.model.own_device.as_ref().filter(|_| is_ipv6);
-            let mut obstacle = plan::mtu_error(&plan.model, &self.kernel)
-                .or_else(|| self.devices.ipv6_error(device?.name()));
-            let mut address =
-                plan::source(&plan.model, &self.kernel).filter(|_| obstacle.is_none());
-            // An address that is back in time may still have to pass duplicate address detection.
-            let is_patient = !plan.model.track_source
-                && plan.model.source.is_some_and(|ip| may_keep || self.kernel.is_verifying(ip));
-            if address.is_none() && is_patient && self.engine.holds(router) {
-                address = self.engine.source(router);
-                has_kept |= address.is_some();
-            }
-            // Who cannot listen would take its own deafness for the end of the master. A MASTER goes on.
-            if obstacle.is_none() && !self.engine.holds(router) {
-                let failure = |it| self.adverts.sockets.failure(it, plan.transmit.as_deref());
-                obstacle = self.engine.config(router).and_then(failure);
-            }
-            let is_kept = address.is_some() && self.engine.holds(router);
-            sources.push((router, obstacle.filter(|_| !is_kept).map_or(Ok(address), Err)));
+    fn configure_bfd(&mut self, is_first_start: bool) {
+        let now = self.now().mono;
+        for report in
+            self.bfd.configure(is_first_start, &self.plan, &self.trackers, &mut self.ids, now)
+        {
+            self.report_session(report);
         }
-        self.report_sources(sources);
-        has_kept
+        self.bfd.open_sockets(view!(self), &mut self.frame);
+        self.run_bfd();
     }
+
+    // ---- reload -----------------------------------------------------------------------------
+
+    pub(super) fn reload(&mut self, generation: u64, file: &File) -> Result<(), String> {
+        let model = plan::read_model(file)?;
+        // We were started with the previous configuration, because a process that may have applied part of this one
+        // has died.
+        let is_catching_up = generation == self.frame.launch.generation;
+        let old_names: Vec<String> = self.plan.routers.iter().map(|it| it.name.clone()).collect();
+        let worker = self.replace_plan(model);
+
+        self.store.freeze_indexes(Routers::of(&self.engine));
+        let engine_config = Box::new(std::mem::take(&mut self.plan.engine));
+        self.feed_engine([Input::Reload(engine_config)]);
+        let old = std::mem::replace(&mut self.routers, Routers::of(&self.engine));
+        let has_renamed = self.rename_records(&old, &old_names);
+        self.notifications.redefine_scripts(&old, &old_names, view!(self), &self.frame);
+        if self.routers.ids().len() != old.ids().len() {
+            self.record_inputs();
+        }
+        self.redefine_objects(&old);
+
+        self.notifications.set_up_mail(&self.model, &mut self.frame);
+        self.frame.set_up_webhooks(WebhookConfig::of(&self.model.global.webhooks));
+        self.sync_daemons.configure(&self.model);
+        self.update_sync_daemons();
+        self.frame.runs(generation);
+        self.sync_firewall();
+        self.frame.reload_worker(worker);
+        self.promote_secondaries();
+        self.open_sockets();
+        self.configure_bfd(false);
+        self.links.configure_polling(&self.model, self.events.waker());
+        self.update_links_and_sources(&self.plan.interface_names());
+        self.update_anycast();
+        self.feed_handover([handover::Input::Holding]);
+
+        self.run_engine_outputs();
+        if is_catching_up {
+            self.sweep_routers();
+        }
+        self.kernel.claim_virtual_addresses();
+        self.flush_kernel();
+        for router in self.routers.ids().filter(|&router| self.engine.holds(router)) {
+            self.announcer.schedule_extra(router, view!(self));
+        }
+        if self.model.global.fifo_write_states_on_reload {
+            notifications::repeat_states(view!(self), &mut self.frame);
+        }
+        self.sync_devices();
+        // A VMAC may have got its first IPv4 address.
+        self.devices.schedule_check(&self.model, self.now().mono);
+        // Again, to drop the rules of the VMACs that were just removed.
+        self.sync_firewall();
+
+        self.save_all();
+        self.notifications.end_reload(&self.model);
+        self.announcer.end_reload();
+        self.forget_removed();
+        if has_renamed {
+            // The unsaved records may have the old names too.
+            self.save_turn();
+            self.store.replace_records(&self.frame.records);
+        }
+        self.senders.retain(&self.routers);
+        Ok(())
+    }
+
+    /// Creates the interfaces of a new model, plans it, and carries the tracker states over. Returns the worker's new
+    /// settings.
+    fn replace_plan(&mut self, mut model: Model) -> WorkerConfig {
+        self.devices.keep_names(&mut model, &self.kernel);
+        // Replaced interfaces are removed all at once, and no BFD packet is sent meanwhile.
+        if vmac::gone(&self.model, &model) > 1 {
+            self.bfd.end_incoming(self.now().mono);
+            self.run_bfd();
+        }
+        self.monitor.subscribe(&model);
+        self.devices.prepare(&mut model, &mut self.kernel);
+        self.devices.create(&model, &mut self.kernel);
+        let plan = Plan::new(&model, &mut self.ids, &mut self.kernel);
+        for notice in plan.notices.iter().filter(|it| !self.plan.notices.contains(it)) {
+            log::warn!("{notice}");
+        }
+        sys::fsafe::set_umask(model.global.umask);
+        self.scheduling.apply(&model.global);
+        let mut worker = plan.worker.clone();
+        worker.forgotten =
+            self.trackers.reload([&self.plan.worker, &plan.worker], [&self.model, &model]);
+        self.notifications.start_reload(&self.plan);
+        (self.model, self.plan) = (model, plan);
+        self.links.configure(&self.plan);
+        // The engine evaluates a new configuration immediately, and forgets the objects that no router tracks. So it
+        // needs all known states beforehand, including those of new interfaces and renamed objects.
+        self.update_links(&self.plan.interface_names());
+        for instance in self.plan.sessions.clone() {
+            if let Some(observation) = self.bfd.state_after_reload(&instance, &self.trackers) {
+                self.observe(observation);
+            }
+        }
+        self.report_all_trackers();
+        worker
+    }
+
+    /// Applies the new addresses, routes and rules, and updates the announcements of the `old` routers.
+    fn redefine_objects(&mut self, old: &Routers) {
+        let before = garp::held_by(old, &self.kernel);
+        self.define_objects();
+        self.kernel.restore_untracked_routes(self.now().mono);
+        self.anycast.configure(&self.plan, self.now());
+        self.save_anycast();
+        self.kernel.define(Owner::Announced, self.anycast.announced(&self.model));
+        self.announcer.apply_reload(before, &self.kernel);
+    }
+
+    /// Moves the records of renamed routers to their new names. Returns whether there are any such routers.
+    fn rename_records(&mut self, old: &Routers, old_names: &[String]) -> bool {
+        let view = view!(self);
+        let pairs = old
+            .ids()
+            .zip(old_names)
+            .filter_map(|(id, name)| Some((&**name, &*view.router(id)?.name)));
+        let renamed: Vec<_> = pairs.filter(|(old, new)| old != new).collect();
+        self.frame.records.rename(renamed.iter().copied());
+        !renamed.is_empty()
+    }
+
+    /// Drops the records and trackers of removed instances.
+    fn forget_removed(&mut self) {
+        let known: HashSet<&str> = (self.plan.routers.iter().map(|it| it.name.as_str()))
+            .chain(self.plan.groups.iter().map(|it| it.name.as_str()))
+            .chain(self.plan.announcements.iter().map(|it| it.name.as_str()))
+            .collect();
+        self.frame.records.retain(|subject| known.contains(subject));
+        self.trackers.retain(&self.plan);
+    }
+
+    // ---- stop -------------------------------------------------------------------------------
+
+    /// Starts a planned stop: masters hand over.
+    pub(super) fn stop(&mut self) {
+        let timeout = self.model.global.child_wait_time;
+        if !self.frame.begin_stop(timeout) {
+            return;
+        }
+        let available = timeout.saturating_sub(CLEANUP_RESERVE);
+        self.anycast.stop(available);
+        self.update_anycast();
+        if self.timers.start.take().is_some() {
+            self.stopped = true;
+            return;
+        }
+        self.timers.stop = Some(self.now().mono + available);
+        let grace = available.saturating_sub(STOP_SCRIPTS_TIMEOUT);
+        let keeps_addresses = self.frame.launch.options.keep_addresses;
+        self.feed_handover([handover::Input::Stop { grace, keeps_addresses }]);
+    }
+
+    /// Runs the STOP scripts and resigns, having `waited` for connections to end.
+    pub(super) fn continue_stop(&mut self, waited: Duration) {
+        let now = self.now();
+        // The wait for a successor matters more than the full reserve for the cleanup.
+        self.timers.stop = self.timers.stop.map(|at| at + waited.min(CLEANUP_RESERVE / 2));
+        self.timers.resign = Some(now.mono + STOP_SCRIPTS_TIMEOUT);
+        self.notifications.send_stop(view!(self), &self.leaving, &mut self.frame, now);
+        if self.may_resign() {
+            self.resign();
+        }
+    }
+
+    /// Whether the STOP scripts have ended, or no MASTER is left. Waiting longer could then only win another election.
+    pub(super) fn may_resign(&self) -> bool {
+        self.frame.has_delivered_stop()
+            || self.routers.ids().all(|it| self.engine.state(it) != Some(State::Master))
+    }
+
+    /// Continues a planned stop that waits for the STOP scripts.
+    pub(super) fn resign(&mut self) {
+        if self.timers.resign.take().is_some() {
+            self.feed_engine([Input::Stop]);
+        }
+    }
+
+    /// Cleans up after the event loop has ended.
+    pub(super) fn finish(&mut self) {
+        self.bfd.stop(self.now().mono);
+        self.run_bfd();
+        self.kernel.withdraw(Owner::Announced);
+        if self.frame.launch.options.keep_addresses {
+            // The addresses would be removed with their VMACs.
+            self.devices.abandon();
+            // Leave the multicast groups while the firewall still diverts the reports of the VMACs. Otherwise switches
+            // would learn the virtual MAC at our port.
+            self.receivers.close();
+            if self.firewall.diverts_igmp() {
+                std::thread::sleep(GROUP_LEAVE_TIME.min(self.frame.time_for_last_words()));
+            }
+        } else {
+            self.kernel.withdraw(Owner::Static);
+        }
+        self.clear_kernel();
+        self.sync_daemons.stop();
+        // The reader of a shared FIFO waits for the balancer's last lines. Without one the balancer serves until our
+        // scripts have ended, because they may be what moves the traffic away.
+        if self.model.global.notify_fifo.as_ref().is_some_and(|fifo| fifo.script.is_some()) {
+            self.frame.send(&FromRole::Withdrawn);
+        }
+        self.frame.end_threads();
+        self.store.put_backlog(&mut self.frame.backlog);
+        // Last, so that it takes no time from the scripts.
+        self.sync_daemons.await_end();
+    }
+
+    /// Runs instead of the event loop after the role has crashed too often. It removes the addresses, so that only the
+    /// next master has them. At a planned stop with `-V` they stay, and everything else is removed.
+    pub(super) fn release(&mut self) {
+        self.start_journal();
+        let keeps_addresses = self.frame.launch.options.keep_addresses;
+        if !keeps_addresses {
+            log::error!("Releasing all addresses");
+        }
+        // The interface `sf-announced` stays until the daemon exits.
+        self.kernel.define(Owner::Announced, anycast::addresses(&self.model.announcements));
+        self.kernel.sweep(Owner::Announced);
+        let now = self.now();
+        self.engine.handle(Input::Start, now);
+        self.update_links_and_sources(&self.plan.interface_names());
+        self.engine.handle(Input::Release, now);
+        self.deferred.extend(std::iter::from_fn(|| self.engine.poll_output()));
+        let stops = stop_notifications(&self.deferred);
+        if keeps_addresses {
+            self.deferred.retain(|it| !matches!(it, Output::Hold { .. } | Output::Withdraw { .. }));
+        }
+        self.run_engine_outputs();
+        if keeps_addresses {
+            self.devices.abandon();
+        } else {
+            for router in self.routers.ids() {
+                self.kernel.withdraw(Owner::Router(router));
+                self.kernel.sweep(Owner::Router(router));
+            }
+            self.kernel.sweep(Owner::Static);
+        }
+        self.firewall.adopt(&self.model, &self.kernel);
+        self.clear_kernel();
+        self.sync_daemons.configure(&self.model);
+        self.sync_daemons.stop();
+        // Start the worker last and without trackers, because it may have caused the crashes.
+        if !stops.is_empty() {
+            let WorkerConfig { channels, limits, .. } = self.plan.worker.clone();
+            let config = WorkerConfig { channels, limits, ..WorkerConfig::default() };
+            let fifos = &self.store.general().fifos;
+            if let Err(error) = self.frame.start_worker(config, KnownTrackers::new(), fifos) {
+                log::error!("{error}");
+            }
+            self.frame.begin_stop(self.model.global.child_wait_time.min(RELEASE_SCRIPTS_TIMEOUT));
+            for stop in &stops {
+                self.notifications.queue(stop, view!(self), &self.leaving, &mut self.frame);
+            }
+        }
+        self.frame.end_threads();
+        self.sync_daemons.await_end();
+    }
+}
+
+/// The STOP notifications, unless the previous process had stopped all routers itself. Scripts must end what they have
+/// started for a MASTER.
+fn stop_notifications(outputs: &[Output]) -> Vec<Notify> {
+    let was_running = outputs.iter().any(
+        |output| matches!(output, Output::Event(it) if matches!(it.kind, EventKind::Resumed { .. })),
+    );
+    let stops = outputs.iter().filter_map(|output| match output {
+        Output::Notify(it) if was_running && it.kind == NotifyKind::Stop => Some(it.clone()),
+        _ => None,
+    });
+    stops.collect()
 }

@@ -18,14 +18,14 @@ struct Watched {
 
 /// The watched interfaces.
 #[derive(Debug, Default)]
-pub(crate) struct Interfaces {
+pub(super) struct Interfaces {
     watched: HashMap<String, Watched>,
     delays: HashMap<String, (Duration, Duration)>,
 }
 
 impl Interfaces {
     /// Sets the watched interfaces with their delays (down, up).
-    pub(crate) fn watch(
+    pub(super) fn watch(
         &mut self,
         names: impl Iterator<Item = String>,
         delays: HashMap<String, (Duration, Duration)>,
@@ -45,7 +45,7 @@ impl Interfaces {
     }
 
     /// Restores the states that an earlier process reported last, so that a change since then is delayed too.
-    pub(crate) fn resume(&mut self, reported: impl Fn(&str) -> Option<bool>) {
+    pub(super) fn resume(&mut self, reported: impl Fn(&str) -> Option<bool>) {
         for (name, watched) in &mut self.watched {
             if self.delays.contains_key(name) {
                 watched.reported = reported(name);
@@ -54,7 +54,7 @@ impl Interfaces {
     }
 
     /// Updates the kernel's state. Returns the state if a change is to be reported at once.
-    pub(crate) fn set(&mut self, name: &str, up: bool, now: Time) -> Option<bool> {
+    pub(super) fn set(&mut self, name: &str, up: bool, now: Time) -> Option<bool> {
         let watched = self.watched.get_mut(name)?;
         watched.is_up = up;
         let Some(reported) = watched.reported else {
@@ -78,17 +78,17 @@ impl Interfaces {
     }
 
     /// Whether an interface counts as up.
-    pub(crate) fn is_up(&self, name: &str) -> bool {
+    pub(super) fn is_up(&self, name: &str) -> bool {
         self.watched.get(name).and_then(|w| w.reported).unwrap_or(false)
     }
 
     /// When the next pending change is due.
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.watched.values().filter_map(|w| w.due).min()
     }
 
     /// The pending changes that are due.
-    pub(crate) fn due(&mut self, now: Time) -> Vec<(String, bool)> {
+    pub(super) fn due(&mut self, now: Time) -> Vec<(String, bool)> {
         let mut out = Vec::new();
         for (name, watched) in &mut self.watched {
             if watched.due.is_some_and(|due| due <= now) {

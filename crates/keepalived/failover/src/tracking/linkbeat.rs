@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use keepalived_conf::model::Model;
 use keepalived_conf::model::interfaces::LinkbeatMethod;
+use sys::event_loop::Waker;
 use sys::link_state::{Method, has_link};
 use sys::queue;
-
-use crate::role::Role;
 
 /// The polling interval, as in Keepalived.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -24,7 +23,7 @@ type Changes = Vec<(String, bool)>;
 
 /// The link states that drivers report.
 #[derive(Debug, Default)]
-pub(crate) struct Linkbeat {
+pub(super) struct Linkbeat {
     polled: Polled,
     thread: Option<Thread>,
     without_link: HashSet<String>,
@@ -98,73 +97,64 @@ fn poll(
 impl Linkbeat {
     /// An interface that was down in an earlier process counts as down until its driver reports a link: the kernel may
     /// have shown it as running all the time.
-    pub(crate) fn resume(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
+    pub(super) fn resume(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
         let without_link = polled(model).into_keys().filter(|name| was_down(name)).collect();
         Self { without_link, ..Self::default() }
     }
 
     /// Whether the driver reports no link.
-    pub(crate) fn is_lost(&self, name: &str) -> bool {
+    pub(super) fn is_lost(&self, name: &str) -> bool {
         self.without_link.contains(name)
     }
-}
 
-impl Role {
-    /// Has the drivers asked that the configuration names.
-    pub(crate) fn ask_for_links(&mut self) {
-        let polled = polled(&self.model);
-        if polled == self.linkbeat.polled {
+    /// Starts, updates or stops the thread for a configuration.
+    pub(super) fn configure(&mut self, model: &Model, waker: Waker) {
+        let polled = polled(model);
+        if polled == self.polled {
             return;
         }
-        self.linkbeat.polled.clone_from(&polled);
-        self.linkbeat.without_link.retain(|name| polled.contains_key(name));
+        self.polled.clone_from(&polled);
+        self.without_link.retain(|name| polled.contains_key(name));
         if polled.is_empty() {
-            self.linkbeat.thread = None;
+            self.thread = None;
             return;
         }
-        if let Some(thread) = &self.linkbeat.thread {
+        if let Some(thread) = &self.thread {
             let _ = thread.lists.send(polled);
             return;
         }
         let (lists, list) = channel();
-        let (changes, reports) = queue::channel();
-        let waker = self.events.waker();
-        let report = move |round| {
-            let _ = changes.send(round);
+        let (sender, reports) = queue::channel();
+        let report = move |changes| {
+            let _ = sender.send(changes);
             waker.wake();
         };
-        let without_link = self.linkbeat.without_link.clone();
+        let without_link = self.without_link.clone();
         let work = move || poll(&list, without_link, PERIOD, has_link, report);
         match std::thread::Builder::new().name("linkbeat".into()).spawn(work) {
             Ok(_) => {
                 let _ = lists.send(polled);
-                self.linkbeat.thread = Some(Thread { lists, reports });
+                self.thread = Some(Thread { lists, reports });
             }
             Err(error) => {
                 log::error!("cannot poll drivers for the link state: {error}");
-                self.linkbeat.without_link.clear();
+                self.without_link.clear();
             }
         }
     }
 
-    /// Takes what the drivers have said.
-    pub(crate) fn links_were_told(&mut self) {
-        let Some(thread) = &self.linkbeat.thread else { return };
-        for changes in thread.reports.try_iter().collect::<Vec<_>>() {
-            let mut names = Vec::new();
-            for (name, is_linked) in changes {
-                if !self.linkbeat.polled.contains_key(&name) {
-                    continue;
-                }
-                if is_linked {
-                    self.linkbeat.without_link.remove(&name);
-                } else {
-                    self.linkbeat.without_link.insert(name.clone());
-                }
-                names.push(name);
+    /// Applies the thread's next report, and returns the interfaces that have changed.
+    pub(super) fn next_report(&mut self) -> Option<Vec<String>> {
+        let mut changes = self.thread.as_ref()?.reports.try_recv().ok()?;
+        changes.retain(|(name, _)| self.polled.contains_key(name));
+        for (name, is_linked) in &changes {
+            if *is_linked {
+                self.without_link.remove(name);
+            } else {
+                self.without_link.insert(name.clone());
             }
-            self.feed_links(&names);
         }
+        Some(changes.into_iter().map(|(name, _)| name).collect())
     }
 }
 

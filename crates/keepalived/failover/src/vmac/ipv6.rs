@@ -2,6 +2,7 @@
 //! send nor receive adverts.
 
 use keepalived_conf::model::Model;
+use vrrp::Time;
 use wire::Family;
 
 use super::{Devices, wanted};
@@ -49,15 +50,18 @@ impl Devices {
         is_done
     }
 
-    /// Whether [`Self::restore_ipv6`] has anything to check.
-    pub(crate) fn has_ipv6(&self) -> bool {
-        !self.with_ipv6.is_empty()
+    /// Schedules a check of `disable_ipv6`, because the kernel does not report that change. Its symptoms are that
+    /// addresses disappear, and that a BACKUP receives no adverts and takes over.
+    pub(crate) fn schedule_ipv6_check(&mut self, model: &Model, now: Time) {
+        if !self.with_ipv6.is_empty() && self.check_at.is_none() {
+            self.schedule_check(model, now);
+        }
     }
 
     /// Enables IPv6 again after a write of `all/disable_ipv6 = 1`, which also affects our interfaces. It stays off
     /// while the parent has lost IPv6 too, because the routes to the clients are gone. Returns whether the results of
     /// [`Self::ipv6_error`] have changed.
-    pub(crate) fn restore_ipv6(&mut self) -> bool {
+    pub(super) fn restore_ipv6(&mut self) -> bool {
         for (name, parent_state) in &mut self.with_ipv6 {
             // Read in this order: a write of `all` between the reads must not look like a change of the parent alone.
             let has_ipv6 = !is_off(&parent_state.name);

@@ -143,8 +143,7 @@ mod tests {
             assert_eq!(kernel.apply(&[request]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = isolated();
-        devices.inherit(&managed.iter().map(|&it| it.to_owned()).collect::<Vec<_>>(), Vec::new());
+        let mut devices = isolated(managed);
         devices.prepare(&mut model, &mut kernel);
         let names: Vec<_> = wanted(&model).iter().map(|device| device.name).collect();
         let held = model.vrrp[0].all_addresses().map(|it| it.device().unwrap());
@@ -208,7 +207,7 @@ mod tests {
             let left = Request::CreateMacvlan { parent, name: "left".into(), mac, group: None };
             assert_eq!(kernel.apply(&[left]), [Ok(())]);
             let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-            isolated().prepare(&mut model, &mut kernel);
+            isolated(&[]).prepare(&mut model, &mut kernel);
             assert_eq!(kernel.link("left").is_some(), stays, "{mac:?} on {parent}");
         }
     }
@@ -223,7 +222,7 @@ mod tests {
             Request::CreateMacvlan { parent: 1, name: "mv0".into(), mac: [2; 6], group: None };
         assert_eq!(kernel.apply(&[own]), [Ok(())]);
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = isolated();
+        let mut devices = isolated(&[]);
         for _ in 0..2 {
             devices.prepare(&mut model, &mut kernel);
             devices.create(&model, &mut kernel);
@@ -240,7 +239,7 @@ mod tests {
         let other =
             Request::CreateMacvlan { parent: 1, name: "mv0".into(), mac: [2; 6], group: None };
         assert_eq!(kernel.kernel().apply(&[other]), [Ok(())]);
-        isolated().create(&model, &mut kernel);
+        isolated(&[]).create(&model, &mut kernel);
         assert_eq!((kernel.index_of("vrrp.51"), kernel.index_of("mv0")), (Some(3), None));
     }
 
@@ -251,7 +250,7 @@ mod tests {
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(2))).unwrap();
-        let mut devices = isolated();
+        let mut devices = isolated(&[]);
         assert!(!devices.create(&model, &mut kernel));
         assert_eq!((kernel.index_of("eth1"), devices.errors().len()), (None, 1));
         assert!(devices.remove(&mut kernel));

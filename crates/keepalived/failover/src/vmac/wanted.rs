@@ -7,6 +7,8 @@ use keepalived_conf::model::{Instance, Model, Network};
 use netlink::{Link, LinkKind, Request};
 use wire::Family;
 
+use crate::kernel::is_on;
+
 /// An interface on top of another one.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Device<'m> {
@@ -83,13 +85,6 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     let parent = instance.interface.as_deref()?;
     let (name, vrid) = (device.name(), instance.vrid.get());
     Some(Device { name, parent, kind, group, prefix, vrid, families: vec![instance.family] })
-}
-
-/// Whether an interface is attached where one created on `parent` would be.
-pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
-    // A macvlan that is created on a macvlan, as in a container, is attached to the parent of that macvlan.
-    let lower = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
-    link.parent == lower
 }
 
 impl Device<'_> {

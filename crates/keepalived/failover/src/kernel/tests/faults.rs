@@ -265,7 +265,7 @@ fn former_owner_releases_its_address() {
     fixture.apply_external(add(foreign(1, [198, 51, 100, 7])));
     fixture.settle(at(1));
     let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n }";
-    fixture.state.note_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
+    fixture.state.set_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
     fixture.state.define(A, objects(&format!(" priority 255\n{lines}")));
     fixture.state.hold(A);
     fixture.settle(at(1));
@@ -444,7 +444,7 @@ fn without_marks_the_state_store_remembers() {
 #[test]
 fn without_marks_or_saved_state_an_interface_keeps_its_first_address() {
     let mut fixture = Fixture::with(FakeKernel::with_links(1).without_marks());
-    fixture.state.note_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
+    fixture.state.set_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
     fixture.apply_external(add(foreign(1, [198, 51, 100, 1])));
     fixture.apply_external(add(foreign(1, [198, 51, 100, 7])));
     fixture.settle(at(1));

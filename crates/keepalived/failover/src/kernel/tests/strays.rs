@@ -8,7 +8,7 @@ fn manually_added_address_is_reported_with_any_prefix() {
     let mut fixture = Fixture::new();
     let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n 198.51.100.8/24\n }
  virtual_ipaddress_excluded {\n 2001:db8::7/64\n }";
-    fixture.state.note_virtual(objects(lines).addresses.iter().map(|it| it.kernel.ip));
+    fixture.state.set_virtual(objects(lines).addresses.iter().map(|it| it.kernel.ip));
     fixture.state.define(A, objects(lines));
     for (link, ip, prefix) in [
         (1, "198.51.100.1", 24),
@@ -68,7 +68,7 @@ fn virtual_address_belongs_to_the_host_only_if_sole_or_static() {
             let (after, source) = if needs_subnet { (before, vip) } else { (after, source) };
             let mut fixture = Fixture::new();
             set_by_others(&mut fixture, before);
-            fixture.state.note_virtual([vip, second].map(|it| it.parse().unwrap()).into_iter());
+            fixture.state.set_virtual([vip, second].map(|it| it.parse().unwrap()).into_iter());
             fixture.state.define(Owner::Static, ObjectSet { is_static: true, ..vips(statics) });
             let lines = vips(&["198.51.100.7/24", "198.51.100.8/24"]);
             fixture.state.define(A, ObjectSet { is_owner, ..lines });
@@ -77,7 +77,7 @@ fn virtual_address_belongs_to_the_host_only_if_sole_or_static() {
             fixture.settle(at(2));
             let expected = after.iter().map(|it| format!("{it}/24@1")).collect();
             assert_eq!(fixture.addresses(), expected, "{before:?} {statics:?} {is_owner}");
-            let chosen = Machine::source(&fixture.state, "eth0", vrrp::Family::V4);
+            let chosen = fixture.state.source_address("eth0", Family::V4);
             assert_eq!(chosen, source.parse().ok(), "{before:?} {statics:?} {is_owner}");
         }
     }
@@ -88,7 +88,7 @@ fn master_releases_its_only_address_once_another_is_added() {
     for is_owner in [false, true] {
         let mut fixture = Fixture::new();
         set_by_others(&mut fixture, &["198.51.100.7"]);
-        fixture.state.note_virtual("198.51.100.7".parse().into_iter());
+        fixture.state.set_virtual("198.51.100.7".parse().into_iter());
         fixture.state.define(A, ObjectSet { is_owner, ..vips(&["198.51.100.7/24"]) });
         fixture.state.hold(A);
         fixture.settle(at(1));

@@ -1,28 +1,31 @@
-//! The role's VRRP sockets: one receiver per interface, family and protocol, shared by all virtual
-//! routers; one sender per family.
+//! The sockets that receive adverts: one per interface, family and protocol, shared by all virtual routers.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::IpAddr;
 
+use keepalived_conf::model::Model;
+use keepalived_conf::model::global::RxBufsPolicy;
 use sys::event_loop::{EventLoop, Interest, Token};
-use sys::vrrp_socket::{Packet, Receiver, ReceiverConfig, RecvBatch, Sender};
-use vrrp::{RouterConfig, Transmit, Transport};
+use sys::vrrp_socket::{Receiver, ReceiverConfig, RecvBatch};
+use vrrp::{Datagram, RouterConfig, Transport};
 use wire::vrrp::PROTOCOL;
 use wire::{Family, ah};
 
+use crate::plan::RouterPlan;
+use crate::view::View;
+
 /// The key of a receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct ReceiverKey {
+struct ReceiverKey {
     /// The interface name; `None` receives unicast on all interfaces.
-    pub(crate) interface: Option<String>,
+    interface: Option<String>,
     /// The VMAC interface to receive on. The kernel delivers frames with a virtual MAC that this
     /// node has as well to the VMAC only. Without an interface: the VRF.
-    pub(crate) device: Option<String>,
-    /// IPv4 or IPv6.
-    pub(crate) family: Family,
+    device: Option<String>,
+    family: Family,
     /// IP protocol, 112 or 51.
-    pub(crate) protocol: u8,
+    protocol: u8,
 }
 
 impl ReceiverKey {
@@ -45,19 +48,19 @@ impl ReceiverKey {
 
 /// The required settings of a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReceiverSettings {
+struct ReceiverSettings {
     /// Multicast groups.
-    pub(crate) groups: BTreeSet<IpAddr>,
+    groups: BTreeSet<IpAddr>,
     /// Virtual router ids. On a VMAC others are ignored: all VMACs of an interface receive the same
     /// multicast, which must not count twice.
-    pub(crate) vrids: BTreeSet<u8>,
+    vrids: BTreeSet<u8>,
     /// Size of the receive buffer, if one is configured.
-    pub(crate) buffer: Option<usize>,
+    buffer: Option<usize>,
 }
 
 /// The receivers that a configuration requires. `device_of` returns a router's VMAC, `buffer_of`
 /// its share of the buffer.
-pub(crate) fn wanted<'a>(
+fn wanted<'a>(
     routers: impl Iterator<Item = &'a RouterConfig>,
     device_of: impl Fn(&RouterConfig) -> Option<String>,
     buffer_of: impl Fn(&RouterConfig) -> Option<usize>,
@@ -78,6 +81,19 @@ pub(crate) fn wanted<'a>(
     out
 }
 
+/// A router's share of the receive buffer by `vrrp_rx_bufs_policy`, in bytes.
+fn buffer_by_policy(router: &RouterConfig, model: &Model) -> Option<u32> {
+    let multiplier = model.global.vrrp.rx_bufs_multiplier;
+    Some(match model.global.vrrp.rx_bufs_policy? {
+        RxBufsPolicy::Mtu => router.mtu.saturating_mul(multiplier),
+        // Headers and authentication included, the kernel's overhead excluded.
+        RxBufsPolicy::Advert => {
+            (router.addresses.len() as u32 * 16 + 128).saturating_mul(multiplier)
+        }
+        RxBufsPolicy::Bytes(bytes) => bytes,
+    })
+}
+
 #[derive(Debug)]
 struct OpenReceiver {
     key: ReceiverKey,
@@ -95,7 +111,7 @@ impl OpenReceiver {
     }
 
     /// Whether an advert is for a router of this receiver.
-    fn concerns(&self, datagram: &vrrp::Datagram<'_>) -> bool {
+    fn concerns(&self, datagram: &Datagram<'_>) -> bool {
         self.key.device.is_none()
             || vrid_of(datagram).is_none_or(|vrid| self.wanted.vrids.contains(&vrid))
     }
@@ -103,10 +119,10 @@ impl OpenReceiver {
 
 /// The virtual router id of an advert, with or without an authentication header; `None` if it is
 /// too short.
-fn vrid_of(datagram: &vrrp::Datagram<'_>) -> Option<u8> {
+fn vrid_of(datagram: &Datagram<'_>) -> Option<u8> {
     let payload = match *datagram {
-        vrrp::Datagram::V6 { payload, .. } => payload,
-        vrrp::Datagram::V4 { bytes } => {
+        Datagram::V6 { payload, .. } => payload,
+        Datagram::V4 { bytes } => {
             let payload = bytes.get(usize::from(bytes.first()? & 0x0f) * 4..)?;
             if *bytes.get(9)? == ah::PROTOCOL {
                 // RFC 4302 §2.2: the length in units of 4 bytes, less 2.
@@ -120,11 +136,9 @@ fn vrid_of(datagram: &vrrp::Datagram<'_>) -> Option<u8> {
 }
 
 /// The open sockets.
-pub(crate) struct Sockets {
+pub(crate) struct Receivers {
     open: HashMap<u64, OpenReceiver>,
     next_token: u64,
-    v4: Option<Sender>,
-    v6: Option<Sender>,
     batch: RecvBatch,
     /// Interface, family and protocol of the receivers on one interface.
     served: HashSet<(u32, Family, u8)>,
@@ -135,26 +149,31 @@ pub(crate) struct Sockets {
 /// First event loop token of receivers; the role's own are below.
 pub(crate) const FIRST_TOKEN: u64 = 1000;
 
-impl Sockets {
+impl Receivers {
     pub(crate) fn new() -> Self {
         Self {
             open: HashMap::new(),
             next_token: FIRST_TOKEN,
-            v4: None,
-            v6: None,
             batch: RecvBatch::default(),
             served: HashSet::new(),
             failed: HashMap::new(),
         }
     }
 
-    /// Opens and closes sockets as required. Returns new errors.
-    pub(crate) fn sync(
-        &mut self,
-        wanted: &HashMap<ReceiverKey, ReceiverSettings>,
-        index_of: &dyn Fn(&str) -> Option<u32>,
-        events: &EventLoop,
-    ) -> Vec<String> {
+    /// Opens and closes sockets as the routers require, and logs new errors.
+    pub(crate) fn sync(&mut self, view: View<'_>) {
+        let View { model, plan, engine, kernel, events, .. } = view;
+        let plans: HashMap<&str, &RouterPlan> =
+            plan.routers.iter().map(|it| (it.name.as_str(), it)).collect();
+        let wanted = &wanted(
+            view.routers.ids().filter_map(|id| engine.config(id)),
+            |router| plans.get(router.name.as_str())?.transmit.clone(),
+            |router| {
+                let own = plans.get(router.name.as_str()).and_then(|it| it.model.rx_buffer);
+                own.or(buffer_by_policy(router, model)).map(|bytes| bytes as usize)
+            },
+        );
+        let index_of = |name: &str| kernel.index_of(name);
         let stale: Vec<_> = self
             .open
             .iter()
@@ -173,13 +192,12 @@ impl Sockets {
             }
         }
         let earlier = std::mem::take(&mut self.failed);
-        let mut errors = Vec::new();
         for (key, wanted) in wanted {
             if let Some(open) = self.open.values_mut().find(|open| open.key == *key) {
                 if let Some(bytes) = wanted.buffer.filter(|_| wanted.buffer > open.wanted.buffer)
                     && let Err(error) = open.receiver.reserve(bytes)
                 {
-                    errors.push(format!("cannot enlarge the buffer for adverts: {error}"));
+                    log::error!("cannot enlarge the buffer for adverts: {error}");
                 }
                 open.wanted.clone_from(wanted);
                 continue;
@@ -198,7 +216,7 @@ impl Sockets {
                     key.listens_on().unwrap_or("any interface")
                 );
                 if earlier.get(key) != Some(&text) {
-                    errors.push(text.clone());
+                    log::error!("{text}");
                 }
                 self.failed.insert(key.clone(), text);
             }
@@ -209,7 +227,6 @@ impl Sockets {
             .filter(|open| open.key.interface.is_some())
             .filter_map(|open| Some((open.ifindex?, open.key.family, open.key.protocol)))
             .collect();
-        errors
     }
 
     /// Closes all receivers, which leave their multicast groups.
@@ -278,12 +295,12 @@ impl Sockets {
         Ok(())
     }
 
-    /// Receives one batch from a socket and passes each packet on: the receiver, the interface
-    /// index, and the packet. Returns whether more packets may be waiting.
+    /// Receives one batch from a socket and passes each packet on: the receiver's interface, if it has one,
+    /// the index of the arrival interface, and the packet. Returns whether more packets may be waiting.
     pub(crate) fn receive(
         &mut self,
         token: u64,
-        mut each: impl FnMut(&ReceiverKey, u32, vrrp::Datagram<'_>),
+        mut each: impl FnMut(Option<&str>, u32, Datagram<'_>),
     ) -> bool {
         let Some(open) = self.open.get(&token) else { return false };
         let Ok(count) = open.receiver.receive(&mut self.batch) else { return false };
@@ -302,64 +319,20 @@ impl Sockets {
                 else {
                     continue;
                 };
-                vrrp::Datagram::V6 {
+                Datagram::V6 {
                     src,
                     dst,
                     hop_limit: packet.hop_limit.unwrap_or(0),
                     payload: packet.bytes,
                 }
             } else {
-                vrrp::Datagram::V4 { bytes: packet.bytes }
+                Datagram::V4 { bytes: packet.bytes }
             };
             if open.concerns(&datagram) {
-                each(&open.key, ifindex, datagram);
+                each(open.key.interface.as_deref(), ifindex, datagram);
             }
         }
         count == self.batch.capacity()
-    }
-
-    /// Sends adverts with as few system calls as possible. `device_of` returns the outgoing
-    /// interface's index. Returns failures.
-    pub(crate) fn send(
-        &mut self,
-        packets: &[Transmit],
-        device_of: impl Fn(&Transmit) -> Option<u32>,
-    ) -> Vec<(usize, io::Error)> {
-        let mut failures = Vec::new();
-        for family in [Family::V4, Family::V6] {
-            let indexes: Vec<usize> =
-                (0..packets.len()).filter(|&i| packets[i].family == family).collect();
-            if indexes.is_empty() {
-                continue;
-            }
-            let slot = match family {
-                Family::V4 => &mut self.v4,
-                Family::V6 => &mut self.v6,
-            };
-            let sender = match slot {
-                Some(sender) => sender,
-                None => match Sender::open(family, PROTOCOL) {
-                    Ok(sender) => slot.insert(sender),
-                    Err(error) => {
-                        failures.push((indexes[0], error));
-                        continue;
-                    }
-                },
-            };
-            let list: Vec<_> = indexes
-                .iter()
-                .map(|&i| Packet {
-                    ifindex: device_of(&packets[i]),
-                    source: packets[i].src,
-                    destination: packets[i].dst,
-                    hop_limit: packets[i].ttl,
-                    bytes: &packets[i].bytes,
-                })
-                .collect();
-            let failed = sender.send(&list);
-            failures.extend(failed.into_iter().map(|f| (indexes[f.index], f.error)));
-        }
-        failures
     }
 }
 
@@ -368,20 +341,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn routers_that_share_a_socket_add_up_their_buffers() {
+        let interface = vrrp::Interface { id: vrrp::InterfaceId(1), name: "eth0".into() };
+        let vrid = std::num::NonZeroU8::MIN;
+        let router = RouterConfig::new("A", interface, vrrp::Version::V3, Family::V4, vrid);
+        let wanted = wanted(std::iter::repeat_n(&router, 40), |_| None, |_| Some(4500));
+        assert_eq!(wanted.values().map(|it| it.buffer).collect::<Vec<_>>(), [Some(180_000)]);
+    }
+
+    #[test]
     fn the_router_id_is_found_behind_any_header() {
         let mut plain = vec![0x45; 20];
         plain[9] = PROTOCOL;
         plain.extend([0x31, 51, 100, 1]);
-        assert_eq!(vrid_of(&vrrp::Datagram::V4 { bytes: &plain }), Some(51));
+        assert_eq!(vrid_of(&Datagram::V4 { bytes: &plain }), Some(51));
         let mut with_ah = plain[..20].to_vec();
         with_ah[9] = ah::PROTOCOL;
         with_ah.extend([PROTOCOL, 4]);
         with_ah.extend([0; 22]);
         with_ah.extend([0x21, 52, 100, 1]);
-        assert_eq!(vrid_of(&vrrp::Datagram::V4 { bytes: &with_ah }), Some(52));
+        assert_eq!(vrid_of(&Datagram::V4 { bytes: &with_ah }), Some(52));
         for length in 0..22 {
-            assert_eq!(vrid_of(&vrrp::Datagram::V4 { bytes: &plain[..length.min(21)] }), None);
+            assert_eq!(vrid_of(&Datagram::V4 { bytes: &plain[..length.min(21)] }), None);
         }
-        assert_eq!(vrid_of(&vrrp::Datagram::V4 { bytes: &with_ah[..45] }), None);
+        assert_eq!(vrid_of(&Datagram::V4 { bytes: &with_ah[..45] }), None);
     }
 }
