@@ -14,7 +14,7 @@ use wire::Family;
 use wire::vrrp::PROTOCOL;
 
 pub(crate) use self::receivers::{FIRST_TOKEN, Receivers};
-use crate::plan::{Ids, Machine as _, Routers};
+use crate::plan::{Ids, Routers};
 use crate::view::View;
 
 const SEND_HINT: &str = "the other nodes receive no adverts from it; check the routes to unicast peers and \

@@ -38,7 +38,6 @@ use crate::view::View;
 
 /// Event loop tokens of the receiving sockets.
 pub(crate) const TOKENS: RangeInclusive<u64> = 16..=21;
-/// The interval for logging rejected packets.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A session for the state store, with the name of its interface: interface ids differ between processes.
@@ -305,7 +304,6 @@ impl Bfd {
         timers.into_iter().chain(statuses).flatten().min()
     }
 
-    /// Runs the timers of the sessions.
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         self.sessions.handle_timeout(now);
         self.sessions.use_the_moment(now);

@@ -6,16 +6,16 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 
-use keepalived_conf::model::{Family, Instance, Model};
+use keepalived_conf::model::{Address, Family, Model};
 use netlink::KernelError;
 use netlink::nftables::{Closed, Firewall as Wanted, Nftables, NftablesOptions, Vmac, Watch};
 use vrrp::Time;
 
-use crate::kernel::{Budget, KernelState, ObjectSet};
+use crate::kernel::{Budget, KernelState, ObjectSet, is_link_local};
 use crate::vmac;
 
-/// The installed rules.
 #[derive(Debug, Default)]
 pub(crate) struct Firewall {
     table: Option<(NftablesOptions, Nftables)>,
@@ -38,8 +38,7 @@ pub(crate) struct Firewall {
 }
 
 impl Firewall {
-    /// Updates the rules for the configuration and the existing interfaces; returns whether this
-    /// succeeded.
+    /// Updates the rules for the configuration and the existing interfaces; returns whether this succeeded.
     pub(crate) fn sync(&mut self, model: &Model, kernel: &KernelState) -> bool {
         let mut wanted = wanted(model, kernel);
         // A VMAC that is no longer configured keeps its rules until it is removed, because it is about to leave its
@@ -111,7 +110,7 @@ impl Firewall {
         table.apply_watched(wanted, self.watch.as_mut())
     }
 
-    /// Starts watching for changes by others once there are rules; `false` if this is to be tried again.
+    /// Starts watching for changes by others once there are rules; `false` if this must be retried.
     pub(crate) fn start_watch(&mut self, register: impl FnOnce(&Watch) -> io::Result<()>) -> bool {
         let (None, Some((_, table))) = (&self.watch, &mut self.table) else { return true };
         let watch = match Watch::open() {
@@ -216,11 +215,11 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     let mut out = Wanted::default();
     for instance in model.vrrp.iter().filter(|it| ObjectSet::is_blocked(it)) {
         out.prepared.extend(instance.all_addresses().map(|it| Family::of(&it.ip())));
-        out.closed.extend(closed(instance, kernel));
+        out.closed.extend(instance.all_addresses().filter_map(|it| closed(it, kernel)));
     }
     if !out.closed.is_empty() {
-        let here = kernel.blocked_addresses();
-        out.closed.retain(|closed| here.contains(&closed.ip));
+        let blocked = kernel.blocked_addresses();
+        out.closed.retain(|closed| blocked.contains(&closed.ip));
     }
     for device in vmac::wanted(model).iter().filter(|device| device.is_vmac()) {
         let indexes = (kernel.index_of(device.name), kernel.index_of(device.parent));
@@ -235,29 +234,16 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     out
 }
 
-fn closed(instance: &Instance, kernel: &KernelState) -> Vec<Closed> {
-    instance
-        .all_addresses()
-        .filter_map(|address| {
-            // A link-local address may be in use on another link.
-            let local = match address.ip() {
-                std::net::IpAddr::V4(ip) => ip.is_link_local(),
-                std::net::IpAddr::V6(ip) => ip.is_unicast_link_local(),
-            };
-            let ifindex = || address.device().and_then(|name| kernel.index_of(name));
-            match local.then(ifindex) {
-                Some(None) => None,
-                Some(index) => Some(Closed { ip: address.ip(), ifindex: index }),
-                None => Some(Closed { ip: address.ip(), ifindex: None }),
-            }
-        })
-        .collect()
+fn closed(address: &Address, kernel: &KernelState) -> Option<Closed> {
+    let ip = address.ip();
+    // A link-local address may be in use on another link.
+    let is_local = matches!(ip, IpAddr::V4(ip) if ip.is_link_local()) || is_link_local(&ip);
+    let ifindex = if is_local { Some(kernel.index_of(address.device()?)?) } else { None };
+    Some(Closed { ip, ifindex })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
-
     use netlink::{FakeKernel, Kernel as _, Request};
 
     use super::*;

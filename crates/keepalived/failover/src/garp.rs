@@ -175,7 +175,6 @@ impl Announcer {
         self.queue(&requests, view);
     }
 
-    /// Sends what is due.
     pub(crate) fn send_due(&mut self, now: Time) {
         if self.pacer.poll_timeout().is_none_or(|at| at > now) {
             return;

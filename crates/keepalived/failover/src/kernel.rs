@@ -34,13 +34,14 @@ pub(crate) mod text;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use netlink::{Kernel, KernelError, Link, LinkKind};
+use netlink::{Address, AddressFlags, Kernel, KernelError, Link, LinkKind};
 use vrrp::{RouterId, Time};
 
 use self::addresses::Addresses;
 use self::desired::Slot;
 pub(crate) use self::goals::Goal;
 use self::goals::Goals;
+pub(crate) use self::hops::is_link_local;
 use self::object::Key;
 pub(crate) use self::object_set::{ObjectKind, ObjectSet};
 use self::order::Subnet;
@@ -48,7 +49,7 @@ use self::repair::Disrupted;
 pub(crate) use self::repair::{Budget, HopInterfaces};
 use self::sending::{Job, Removal};
 
-/// Who holds addresses, routes and rules.
+/// The holder of a set of addresses, routes and rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Owner {
     /// Held from start to stop.
@@ -109,13 +110,13 @@ pub(crate) struct KernelState {
     /// Interfaces on which an address of the machine is secondary to one of ours.
     misordered: BTreeSet<u32>,
     /// The machine's own primary addresses, including removed ones.
-    first: HashMap<Subnet, IpAddr>,
+    primaries: HashMap<Subnet, IpAddr>,
     /// Primary addresses that we are about to remove.
     leaving_primaries: HashMap<Subnet, IpAddr>,
     /// Subnets that lost their primary address while a VMAC of the interface kept one.
     left_to_vmacs: HashSet<Subnet>,
     /// IPv6 addresses that have failed duplicate address detection. Some may be gone since.
-    duplicates: HashMap<Key, netlink::Address>,
+    duplicates: HashMap<Key, Address>,
     /// A router may hold one of these now.
     check_duplicates: bool,
     /// A change that may allow failed requests to succeed.
@@ -127,8 +128,8 @@ pub(crate) struct KernelState {
     lost: Vec<(Owner, IpAddr)>,
     /// Whether the kernel stores who added an address (`IFA_PROTO`).
     marks: bool,
-    /// Unmarked objects that an earlier process added; `None` if there was none.
-    inherited: Option<HashSet<String>>,
+    /// Unmarked objects that an earlier process added.
+    inherited: HashSet<String>,
     unmarked_changed: bool,
     /// The interfaces that the kernel had chosen for the routes of an earlier process.
     inherited_hops: HopInterfaces,
@@ -137,9 +138,6 @@ pub(crate) struct KernelState {
 
 impl KernelState {
     /// Reads links and addresses.
-    ///
-    /// # Errors
-    /// A netlink dump failed.
     pub(crate) fn new(mut kernel: Box<dyn Kernel>) -> Result<Self, KernelError> {
         let links = kernel.links()?;
         let addresses = kernel.addresses()?;
@@ -163,7 +161,7 @@ impl KernelState {
             hops_changed: false,
             disrupted: BTreeSet::new(),
             misordered: BTreeSet::new(),
-            first: HashMap::new(),
+            primaries: HashMap::new(),
             leaving_primaries: HashMap::new(),
             left_to_vmacs: HashSet::new(),
             duplicates: HashMap::new(),
@@ -173,7 +171,7 @@ impl KernelState {
             notices: Vec::new(),
             lost: Vec::new(),
             marks: false,
-            inherited: None,
+            inherited: HashSet::new(),
             unmarked_changed: false,
             inherited_hops: HopInterfaces::new(),
             chosen_changed: false,
@@ -194,7 +192,6 @@ impl KernelState {
         &mut *self.kernel
     }
 
-    /// The index of an interface.
     pub(crate) fn index_of(&self, name: &str) -> Option<u32> {
         self.names.get(name).copied().filter(|_| !self.foreign.contains(name))
     }
@@ -208,14 +205,17 @@ impl KernelState {
         self.links.values()
     }
 
-    /// An interface by name.
     pub(crate) fn link(&self, name: &str) -> Option<&Link> {
         self.links.get(&self.index_of(name)?)
     }
 
-    /// An interface by index.
     pub(crate) fn link_at(&self, index: u32) -> Option<&Link> {
         self.links.get(&index)
+    }
+
+    /// Whether an interface exists, is up and has a carrier.
+    pub(crate) fn is_running(&self, name: &str) -> bool {
+        self.link(name).is_some_and(Link::is_running)
     }
 
     /// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
@@ -237,10 +237,7 @@ impl KernelState {
     }
 
     /// The addresses of an interface, in the kernel's order.
-    pub(crate) fn addresses_of(
-        &self,
-        name: &str,
-    ) -> impl Iterator<Item = &netlink::Address> + Clone {
+    pub(crate) fn addresses_of(&self, name: &str) -> impl Iterator<Item = &Address> + Clone {
         self.index_of(name).into_iter().flat_map(|index| self.addresses.of(index))
     }
 
@@ -252,15 +249,14 @@ impl KernelState {
     /// Whether the kernel accepts packets for this address that arrive on `interface`. It does not before duplicate
     /// address detection has succeeded, nor for an address of another VRF.
     pub(crate) fn receives_at(&self, ip: IpAddr, interface: Option<&str>) -> bool {
-        use netlink::AddressFlags;
         let vrf = interface.and_then(|name| self.table_of(self.index_of(name)?));
-        let is_ready = |it: &netlink::Address| {
+        let is_ready = |it: &Address| {
             !it.flags.contains(AddressFlags::TENTATIVE)
                 || it.flags.contains(AddressFlags::OPTIMISTIC)
         };
         // With the kernel's usual rules, an address outside all VRFs is reached from each.
         let is_reached =
-            |it: &netlink::Address| vrf.zip(self.table_of(it.ifindex)).is_none_or(|(a, b)| a == b);
+            |it: &Address| vrf.zip(self.table_of(it.ifindex)).is_none_or(|(a, b)| a == b);
         self.has_address(ip)
             && (ip.is_ipv4() && vrf.is_none()
                 || self.addresses.anywhere(ip).any(|it| is_ready(it) && is_reached(it)))
@@ -272,9 +268,8 @@ impl KernelState {
         link.vrf_table().or_else(|| self.link_at(link.master?)?.vrf_table())
     }
 
-    /// Whether duplicate address detection for this address is under way. Without a carrier it does not begin.
+    /// Whether duplicate address detection for this address is under way. Without a carrier it does not start.
     pub(crate) fn is_verifying(&self, ip: IpAddr) -> bool {
-        use netlink::AddressFlags;
         let running = self.links.iter().filter(|(_, link)| link.is_running());
         running.flat_map(|(&index, _)| self.addresses.with_any_prefix(index, ip)).any(|it| {
             it.flags.contains(AddressFlags::TENTATIVE)
@@ -321,7 +316,7 @@ impl KernelState {
         self.renamed = true;
         self.disrupted.insert(Disrupted::link(index, &self.addresses));
         self.addresses.remove_link(index);
-        self.first.retain(|(ifindex, ..), _| *ifindex != index);
+        self.primaries.retain(|(ifindex, ..), _| *ifindex != index);
         self.left_to_vmacs.retain(|(ifindex, ..)| *ifindex != index);
         self.own_removals.retain(|key, _| !matches!(key, Key::Address(i, ..) if *i == index));
         for slot in self.slots.values_mut() {
@@ -331,7 +326,7 @@ impl KernelState {
     }
 
     /// An address was added.
-    pub(crate) fn address_added(&mut self, address: netlink::Address, now: Time) {
+    pub(crate) fn address_added(&mut self, address: Address, now: Time) {
         self.retry_now = true;
         self.marks |= address.proto != 0;
         // We have removed it since, and that notification follows.
@@ -364,11 +359,7 @@ impl KernelState {
         self.retry_now = true;
     }
 
-    /// Dumps links and addresses again after netlink events were lost, and restores what is
-    /// missing.
-    ///
-    /// # Errors
-    /// A netlink dump failed.
+    /// Dumps links and addresses again after netlink events were lost, and restores what is missing.
     pub(crate) fn resync(&mut self, now: Time) -> Result<(), KernelError> {
         // Notifications of our own removals may have been lost.
         self.own_removals.clear();
@@ -402,7 +393,6 @@ impl KernelState {
         Ok(())
     }
 
-    /// Events since the last call.
     pub(crate) fn take_notices(&mut self) -> Vec<KernelNotice> {
         std::mem::take(&mut self.notices)
     }

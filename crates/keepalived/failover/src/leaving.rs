@@ -22,14 +22,16 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
+use std::time::Duration;
 
 use control::api::Reply;
 use control::drain::HandoverPreview;
-use control::drain::exchange::{Acceptance, Message};
+use control::drain::exchange::Message;
 use control::snapshot::Instance;
 use handover::{Handover, Input, Kept, Output, Proof, SavedDrains, Scope};
 use keepalived_conf::model::Model;
 use netlink::nftables::Closed;
+use role::Frame;
 use sys::event_loop::Waker;
 use vrrp::{Engine, Event, Now, RouterId, State, Time};
 
@@ -69,14 +71,12 @@ pub(crate) struct Leaving {
     forwarding: Thread<Tables, Report>,
 }
 
-/// A result of a thread.
 pub(crate) enum Report {
     /// The result of [`Leaving::create_routes`].
     Routes(Result<Box<DrainRoutes>, String>),
     Inputs(Vec<Input<Client>>),
 }
 
-/// The core and its inputs.
 impl Leaving {
     pub(crate) fn new(waker: &Waker) -> Self {
         if let Err(error) = netlink::tcp::prepare() {
@@ -127,29 +127,104 @@ impl Leaving {
         self.core.handle_timeout(host, host.view.now());
     }
 
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.core.poll_timeout()
+    /// Read-only access, for queries.
+    pub(crate) fn core(&self) -> &Handover<Client> {
+        &self.core
     }
 
     pub(crate) fn poll_output(&mut self) -> Option<Output<Client>> {
         self.core.poll_output()
     }
 
+    /// Executes an output, unless it needs the engine, the kernel or the store.
+    pub(crate) fn execute(
+        &mut self,
+        output: Output<Client>,
+        host: &HostView<'_>,
+        frame: &mut Frame,
+    ) {
+        let view = host.view;
+        let node_name = || frame.node(view.model.global.router_id.as_deref()).router_id;
+        match output {
+            Output::Cancelled(routers) => {
+                for router in routers {
+                    let text =
+                        format!("the handover of {} was cancelled", view.router_name(router));
+                    self.clients.note(router, &Reply::Error(text));
+                }
+            }
+            Output::ReleaseProxy { in_vain } => frame.handed_over(in_vain),
+            Output::Preview { client: (client, _), preview, addresses } => {
+                // Without a thread the sender is dropped, which the client notices.
+                self.connections.run_detached(move |_| {
+                    let _ = client.try_send(match connections::by_port(&addresses) {
+                        Ok(open) => Reply::Preview(Box::new(HandoverPreview { open, ..preview })),
+                        Err(why) => {
+                            Reply::Error(format!("cannot list the open connections: {why}"))
+                        }
+                    });
+                });
+            }
+            Output::Reset { router, addresses, is_followed } => {
+                let vmacs = host.devices.vmacs_of(router, view.kernel).into_iter();
+                let silent =
+                    vmacs.filter(|_| is_followed).filter_map(|it| view.kernel.index_of(&it));
+                let has_rules = view.router(router).is_some_and(|it| !it.objects.rules.is_empty());
+                self.resets.add(addresses, silent.collect(), has_rules);
+            }
+            Output::Close { id, addresses } => {
+                self.closes.insert(id, Close::new(addresses));
+                self.deferred.push(id);
+            }
+            Output::Spare { id, address } => {
+                self.closes.get(&id).inspect(|it| it.spare(address));
+            }
+            Output::Send(message) => {
+                self.outbox = Some(Message { name: node_name(), ..message });
+                self.pass_to_console();
+            }
+            Output::Forward { message, mut acceptance, client } => {
+                acceptance.name = node_name();
+                let paths = host.paths(&message.offers, &mut acceptance.refused);
+                let failure = client.clone();
+                let queued = self.forwarding.run(move |tables| {
+                    let addresses = tables.apply(&message, &paths, &mut acceptance);
+                    if let Some((client, _)) = client {
+                        let _ = client.try_send(Reply::DrainAcceptance(Box::new(acceptance)));
+                    }
+                    Some(Report::Inputs(vec![Input::Forwarding {
+                        sender: message.sender,
+                        addresses,
+                    }]))
+                });
+                if let (Err(reason), Some((client, _))) = (queued, failure) {
+                    let _ = client.try_send(Reply::Error(reason));
+                }
+            }
+            Output::Outdated((client, _)) => {
+                let _ = client.try_send(Reply::Error("a later message has arrived first".into()));
+            }
+            // Without a thread there is no table.
+            Output::EndForwarding(id) => self.forwarding.run_detached(move |it| it.remove(id)),
+            Output::Event(event) => {
+                let (kind, severity, subject) = event.class();
+                frame.note(severity, subject, kind, event.to_string(), None);
+            }
+            Output::Resign(_)
+            | Output::Reclaim { .. }
+            | Output::Stop { .. }
+            | Output::ExtendStop { .. }
+            | Output::Remove(_)
+            | Output::Keep(_)
+            | Output::Survey(_)
+            | Output::Save(..) => {
+                unreachable!("the role executes these outputs")
+            }
+        }
+    }
+
     pub(crate) fn next_report(&self) -> Option<Report> {
         self.connections.next_report().or_else(|| self.forwarding.next_report())
-    }
-
-    pub(crate) fn is_busy(&self) -> bool {
-        self.core.is_busy()
-    }
-
-    pub(crate) fn awaits_proxy(&self) -> bool {
-        self.core.awaits_proxy()
-    }
-
-    /// The routers that have left MASTER, but whose addresses are not removed yet.
-    pub(crate) fn lingering(&self) -> impl Iterator<Item = RouterId> {
-        self.core.lingering()
     }
 
     /// Adds the drains and the forwarding to an instance's status.
@@ -162,38 +237,35 @@ impl Leaving {
             instance.forwarding = self.core.forwarding(&held.collect::<Vec<_>>(), now);
         }
     }
-}
 
-/// Operators and the console.
-impl Leaving {
     /// Checks a `standfast handover` before the core gets it. `Ok(None)`: the client waits for the result.
-    pub(crate) fn accept_handover(
+    pub(crate) fn accept(
         &mut self,
         router: RouterId,
-        (client, name): (&Sender, &str),
-        has_deadline: bool,
-        is_stopping: bool,
+        (client, name): Client,
+        deadline: Option<Duration>,
         view: View<'_>,
+        frame: &Frame,
     ) -> Result<Option<Reply>, String> {
         let (engine, now) = (view.engine, view.now());
         let mut members = engine.members(router);
         if engine.is_handed_over(router) {
             // A client repeats its request if an upgrade has disconnected it.
-            return Ok(Some(clients::repeated(name, router, &engine.snapshot(now))));
+            return Ok(Some(clients::repeated(&name, router, &engine.snapshot(now))));
         }
         if engine.state(router) != Some(State::Master) {
             // It may drain after a preemption.
             let is_draining = members.iter().any(|&it| self.core.drain(it, now.mono).is_some());
-            return match has_deadline && is_draining {
+            return match deadline.is_some() && is_draining {
                 true => Ok(Some(Reply::Done(format!("the drain of {name} has a new deadline")))),
-                false => Err(not_master(name)),
+                false => Err(not_master(&name)),
             };
         }
-        if is_stopping {
+        if frame.is_stopping() {
             return Err("this node is stopping and is handing everything over".to_owned());
         }
         members.retain(|&it| engine.state(it) == Some(State::Master));
-        self.clients.wait(members, client.clone());
+        self.clients.wait(members, client);
         Ok(None)
     }
 
@@ -205,14 +277,6 @@ impl Leaving {
     /// Replies to the clients whose handover is complete.
     pub(crate) fn reply_to_clients(&mut self) {
         self.clients.reply_unless(|router| self.core.is_undecided(router));
-    }
-
-    /// Executes [`Output::Cancelled`].
-    pub(crate) fn cancel(&mut self, routers: &[RouterId], view: View<'_>) {
-        for &router in routers {
-            let text = format!("the handover of {} was cancelled", view.router_name(router));
-            self.clients.note(router, &Reply::Error(text));
-        }
     }
 
     /// Executes [`Output::Resign`].
@@ -235,29 +299,6 @@ impl Leaving {
         }
     }
 
-    /// Executes [`Output::Preview`].
-    pub(crate) fn preview(
-        &mut self,
-        client: Sender,
-        preview: HandoverPreview,
-        addresses: Vec<IpAddr>,
-    ) {
-        // Without a thread the sender is dropped, which the client notices.
-        let _ = self.connections.run(move |_| {
-            let _ = client.try_send(match connections::by_port(&addresses) {
-                Ok(open) => Reply::Preview(Box::new(HandoverPreview { open, ..preview })),
-                Err(error) => Reply::Error(format!("cannot list the open connections: {error}")),
-            });
-            None
-        });
-    }
-
-    /// Executes [`Output::Send`].
-    pub(crate) fn send(&mut self, message: Message) {
-        self.outbox = Some(message);
-        self.pass_to_console();
-    }
-
     /// The console waits for the next message to other nodes.
     pub(crate) fn fetch(&mut self, console: Sender) {
         self.fetcher = Some(console);
@@ -273,10 +314,7 @@ impl Leaving {
             self.outbox = None;
         }
     }
-}
 
-/// The kernel state and the connections.
-impl Leaving {
     /// The objects that a router holds while it is MASTER.
     pub(crate) fn objects_of(&self, router: RouterId, view: View<'_>) -> Option<ObjectSet> {
         let mut objects = view.router(router)?.objects.clone();
@@ -339,10 +377,7 @@ impl Leaving {
             self.routes.take_if(|_| self.kept.offered.is_empty() || result.is_err())
         {
             // Without a thread it is dropped here.
-            let _ = self.connections.run(move |_| {
-                drop(routes);
-                None
-            });
+            self.connections.run_detached(move |_| drop(routes));
         }
         result.map_err(|error| format!("cannot keep the addresses: {error}"))
     }
@@ -352,34 +387,9 @@ impl Leaving {
         self.routes.as_mut().map(|it| it.proofs(&self.kept.offered, token)).unwrap_or_default()
     }
 
-    /// Queues an [`Output::Reset`] for [`Self::reset_connections`].
-    pub(crate) fn queue_reset(
-        &mut self,
-        router: RouterId,
-        addresses: Vec<IpAddr>,
-        is_followed: bool,
-        host: &HostView<'_>,
-    ) {
-        let HostView { view, devices, .. } = host;
-        let vmacs = devices.vmacs_of(router, view.kernel).into_iter();
-        let silent = vmacs.filter(|_| is_followed).filter_map(|it| view.kernel.index_of(&it));
-        let has_rules = view.router(router).is_some_and(|it| !it.objects.rules.is_empty());
-        self.resets.add(addresses, silent.collect(), has_rules);
-    }
-
+    /// Resets the connections that [`Output::Reset`] has queued.
     pub(crate) fn reset_connections(&mut self, kernel: &mut KernelState, now: Time) {
         self.resets.run(kernel.kernel(), now);
-    }
-
-    /// Queues an [`Output::Close`] for [`Self::start_closes`].
-    pub(crate) fn queue_close(&mut self, id: u64, addresses: Vec<IpAddr>) {
-        self.closes.insert(id, Close::new(addresses));
-        self.deferred.push(id);
-    }
-
-    /// Executes [`Output::Spare`].
-    pub(crate) fn spare(&self, id: u64, address: IpAddr) {
-        self.closes.get(&id).inspect(|it| it.spare(address));
     }
 
     /// Starts the queued closes, unless addresses are being removed: nothing may be sent from a VMAC that has a
@@ -411,37 +421,6 @@ impl Leaving {
         };
         self.connections.run(survey).err().map(|reason| report(Err(reason)))
     }
-
-    /// Executes [`Output::Forward`].
-    pub(crate) fn forward(
-        &mut self,
-        message: Message,
-        mut acceptance: Acceptance,
-        client: Option<Client>,
-        host: &HostView<'_>,
-    ) {
-        let paths = host.paths(&message.offers, &mut acceptance.refused);
-        let failure = client.clone();
-        let queued = self.forwarding.run(move |tables| {
-            let addresses = tables.apply(&message, &paths, &mut acceptance);
-            if let Some((client, _)) = client {
-                let _ = client.try_send(Reply::DrainAcceptance(Box::new(acceptance)));
-            }
-            Some(Report::Inputs(vec![Input::Forwarding { sender: message.sender, addresses }]))
-        });
-        if let (Err(reason), Some((client, _))) = (queued, failure) {
-            let _ = client.try_send(Reply::Error(reason));
-        }
-    }
-
-    /// Executes [`Output::EndForwarding`].
-    pub(crate) fn end_forwarding(&mut self, sender: u64) {
-        // Without a thread there is no table.
-        let _ = self.forwarding.run(move |tables| {
-            tables.remove(sender);
-            None
-        });
-    }
 }
 
 /// Executes [`Output::Reclaim`]. The client comes with whether its request has cancelled a handover.
@@ -455,12 +434,8 @@ pub(crate) fn reclaim(
         engine.router(router).is_some_and(|it| it.handed_over) || engine.is_yielding(router);
     engine.handle(vrrp::Input::Reclaim { router }, now);
     if let Some(((client, name), was_cancelled)) = client {
-        let _ = client.try_send(clients::reclaimed(
-            &name,
-            engine,
-            router,
-            was_cancelled || was_handed_over,
-        ));
+        let reply = clients::reclaimed(&name, engine, router, was_cancelled || was_handed_over);
+        let _ = client.try_send(reply);
     }
 }
 

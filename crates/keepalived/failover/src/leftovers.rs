@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use keepalived_conf::model::Address;
 use netlink::Netlink;
 use netlink::ipvs::{IpvsKernel as _, OpenError};
 use vrrp::{RouterId, Time};
@@ -22,19 +23,17 @@ use crate::vmac::Devices;
 pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
     let mut model = read_model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
-    let (store, previous) = store.map_err(|error| error.to_string())?;
+    let (store, _) = store.map_err(|error| error.to_string())?;
     let netlink = Netlink::open().map_err(|error| error.to_string())?;
     let kernel = KernelState::new(Box::new(netlink));
     let mut kernel = kernel.map_err(|error| error.to_string())?;
-    if previous.exists {
-        kernel.inherit(&store.general().unmarked);
-    }
+    kernel.inherit(&store.general().unmarked);
     let mut devices = Devices::resume(store.devices());
     devices.prepare(&mut model, &mut kernel);
     if keep_addresses {
         devices.abandon();
     } else {
-        kernel.set_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
+        kernel.set_virtual(model.virtual_addresses().map(Address::ip));
         kernel.define(Owner::Static, ObjectSet::statics(&model));
         for (instance, id) in model.vrrp.iter().zip(0..) {
             let owner = Owner::Router(RouterId(id));

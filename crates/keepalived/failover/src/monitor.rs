@@ -18,7 +18,6 @@ pub(crate) struct KernelMonitor {
     logs_addresses: bool,
 }
 
-/// The result of [`KernelMonitor::read`].
 #[derive(Debug, Default)]
 pub(crate) struct KernelChanges {
     /// The interfaces that were added, changed or removed. A renamed one is listed under both names.

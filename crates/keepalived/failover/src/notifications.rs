@@ -10,7 +10,7 @@ use keepalived_conf::model::Model;
 use notify::event::{Notification, StateChange, Subject};
 use notify::mail::MailConfig;
 use role::Frame;
-use vrrp::{Notify, NotifyKind, Now, RouterId, RouterSnapshot, Time};
+use vrrp::{Notify, NotifyKind, RouterId, RouterSnapshot, Time};
 
 use self::mail::Alerts;
 use crate::leaving::Leaving;
@@ -98,7 +98,7 @@ impl Notifications {
         let is_related = |&it: &RouterId| {
             Some(it) == notify.router || group.is_some() && view.engine.group_name(it) == group
         };
-        let lingering: Vec<_> = leaving.lingering().filter(is_related).collect();
+        let lingering: Vec<_> = leaving.core().lingering().filter(is_related).collect();
         if !lingering.is_empty() {
             self.waiting.insert(notification.subject.clone(), lingering);
         }
@@ -111,7 +111,7 @@ impl Notifications {
             return;
         }
         if !self.waiting.is_empty() {
-            let lingering: HashSet<_> = leaving.lingering().collect();
+            let lingering: HashSet<_> = leaving.core().lingering().collect();
             self.waiting.retain(|_, routers| routers.iter().any(|it| lingering.contains(it)));
         }
         frame.send_deferred(|subject| !self.waiting.contains_key(subject));
@@ -119,14 +119,8 @@ impl Notifications {
 
     /// Sends STOP for all instances and groups, before any of them resigns: a script may release what the next
     /// master's script takes, such as a disk or a cloud address.
-    pub(crate) fn send_stop(
-        &mut self,
-        view: View<'_>,
-        leaving: &Leaving,
-        frame: &mut Frame,
-        now: Now,
-    ) {
-        let snapshot = view.engine.snapshot(now);
+    pub(crate) fn send_stop(&mut self, view: View<'_>, leaving: &Leaving, frame: &mut Frame) {
+        let snapshot = view.engine.snapshot(view.now());
         let instances = snapshot.routers.iter().map(|it| of_instance(it, NotifyKind::Stop));
         let groups = snapshot.groups.iter().map(|it| of_group(&it.name, NotifyKind::Stop));
         for notify in instances.chain(groups) {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use keepalived_conf::model::announcement::SERVICE;
 use keepalived_conf::model::vrrp::OwnDevice;
 use keepalived_conf::model::{Address, Instance, Outside, Route, Rule, SyncGroup, Tracked, Tracks};
-use keepalived_conf::model::{BfdInstance, Model};
+use keepalived_conf::model::{BfdInstance, Model, Name};
 use netlink::Groups;
 use notify::resolve::Resolver;
 use notify::settings::WorkerConfig;
@@ -27,7 +27,7 @@ pub(crate) use self::ids::Ids;
 pub(crate) use self::routers::Routers;
 pub(crate) use self::scripts::Scripts;
 use self::scripts::worker_config;
-pub(crate) use self::source::{Machine, mtu_error, source};
+pub(crate) use self::source::{mtu_error, source};
 use crate::kernel::{KernelState, ObjectSet};
 
 /// The name of IPVS as a tracked object.
@@ -84,7 +84,6 @@ pub(crate) enum Lane {
     Interface(u32),
 }
 
-/// One virtual router.
 #[derive(Debug)]
 pub(crate) struct RouterPlan {
     pub(crate) name: String,
@@ -93,7 +92,6 @@ pub(crate) struct RouterPlan {
     /// Addresses, routes and rules to hold while MASTER.
     pub(crate) objects: ObjectSet,
     pub(crate) scripts: Scripts,
-    /// The configured instance.
     pub(crate) model: Instance,
 }
 
@@ -104,7 +102,6 @@ impl RouterPlan {
     }
 }
 
-/// One sync group.
 #[derive(Debug)]
 pub(crate) struct GroupPlan {
     pub(crate) name: String,
@@ -120,7 +117,6 @@ impl Plan {
         plan(model, ids, kernel, &Resolver::new(model, &model.outside))
     }
 
-    /// The names of the interfaces in use.
     pub(crate) fn interface_names(&self) -> Vec<String> {
         self.interfaces.iter().map(|(name, _)| name.clone()).collect()
     }
@@ -136,9 +132,11 @@ pub(crate) fn read_model(configuration: &File) -> Result<Model, String> {
     keepalived_conf::passing::decode(&bytes).map_err(|error| error.to_string())
 }
 
-fn plan(model: &Model, ids: &mut Ids, machine: &dyn Machine, resolver: &Resolver<'_>) -> Plan {
+fn plan(model: &Model, ids: &mut Ids, kernel: &KernelState, resolver: &Resolver<'_>) -> Plan {
     let sessions = model.bfd_instances.clone();
-    let mut plan = Plan { intervals: intervals(model), sessions, ..Plan::default() };
+    let vrrp = &model.global.vrrp;
+    let intervals = Intervals { garp: vrrp.garp_interval, na: vrrp.gna_interval };
+    let mut plan = Plan { intervals, sessions, ..Plan::default() };
     for (index, group) in model.garp_groups.iter().enumerate() {
         let intervals = Intervals { garp: group.garp_interval, na: group.gna_interval };
         for name in &group.interfaces {
@@ -156,7 +154,7 @@ fn plan(model: &Model, ids: &mut Ids, machine: &dyn Machine, resolver: &Resolver
     let mut interfaces = InterfaceList::default();
     for instance in &model.vrrp {
         let router =
-            router_config(model, instance, ids, machine, &mut interfaces, &mut plan.notices);
+            router_config(model, instance, ids, kernel, &mut interfaces, &mut plan.notices);
         plan.engine.routers.push(router);
         let device = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
         let transmit = device.map(OwnDevice::name).or(instance.vrf.as_deref()).map(str::to_owned);
@@ -183,15 +181,15 @@ fn plan(model: &Model, ids: &mut Ids, machine: &dyn Machine, resolver: &Resolver
         plan.statics.addresses.extend(on_service);
         plan.announcements.push(anycast::Settings::of(announcement, &plan.unrunnable, ids));
     }
-    plan.engine.log_unknown_vrids = model.global.vrrp.log_unknown_vrids;
+    plan.engine.log_unknown_vrids = vrrp.log_unknown_vrids;
     for name in model.interfaces() {
         interfaces.add(name, None);
     }
     plan.interfaces = interfaces.list;
     for name in vrfs(model) {
-        if machine.mtu(name).is_some() && machine.vrf_table(name).is_none() {
-            plan.notices
-                .push(format!("{name} is not a VRF: the routes in its table cannot be set"));
+        if kernel.link(name).is_some_and(|it| it.vrf_table().is_none()) {
+            let notice = format!("{name} is not a VRF: the routes in its table cannot be set");
+            plan.notices.push(notice);
         }
     }
     plan
@@ -234,11 +232,6 @@ fn vrfs(model: &Model) -> BTreeSet<&str> {
     model.static_routes.iter().chain(virtual_routes).filter_map(|it| it.vrf.as_deref()).collect()
 }
 
-fn intervals(model: &Model) -> Intervals {
-    let vrrp = &model.global.vrrp;
-    Intervals { garp: vrrp.garp_interval, na: vrrp.gna_interval }
-}
-
 /// Interfaces in the order of their first mention.
 #[derive(Default)]
 struct InterfaceList {
@@ -264,7 +257,7 @@ fn router_config(
     model: &Model,
     instance: &Instance,
     ids: &mut Ids,
-    machine: &dyn Machine,
+    kernel: &KernelState,
     interfaces: &mut InterfaceList,
     notices: &mut Vec<String>,
 ) -> RouterConfig {
@@ -279,9 +272,9 @@ fn router_config(
         interface: name.map(|name| Interface { id: ids.interface(name), name: name.to_owned() }),
         settings,
         addresses: instance.advertised().collect(),
-        source: source(instance, machine),
+        source: source(instance, kernel),
         tracks: tracks(model, instance, ids, interfaces),
-        mtu: name.and_then(|name| machine.mtu(name)).unwrap_or(1500),
+        mtu: name.and_then(|name| kernel.link(name)).map_or(1500, |link| link.mtu),
         is_exclusive: instance.all_addresses().any(|address| is_exclusive(instance, address)),
         adverts_draw_clients: adverts_draw_clients(instance),
     }
@@ -339,28 +332,14 @@ fn tracks(
     let tracked = primary.iter().copied().filter(|_| !instance.dont_track_primary);
     let mut needed: Vec<&str> = tracked.chain(others).collect();
     // Static objects that a track group assigns to this instance.
-    for group in &model.track_groups {
-        if group.members.contains(&instance.name) {
-            let belongs =
-                |g: &Option<keepalived_conf::model::Name>| g.as_ref() == Some(&group.name);
-            needed.extend(
-                model
-                    .static_addresses
-                    .iter()
-                    .filter(|a| belongs(&a.track_group) && !a.no_track)
-                    .filter_map(|a| a.interface.as_deref()),
-            );
-            needed.extend(
-                model
-                    .static_routes
-                    .iter()
-                    .filter(|r| belongs(&r.track_group) && !r.no_track)
-                    .flat_map(needed_by),
-            );
-            let rules =
-                model.static_rules.iter().filter(|r| belongs(&r.track_group) && !r.no_track);
-            needed.extend(rules.flat_map(Rule::interfaces));
-        }
+    for group in model.track_groups.iter().filter(|it| it.members.contains(&instance.name)) {
+        let belongs = |name: &Option<Name>| name.as_ref() == Some(&group.name);
+        let addresses = model.static_addresses.iter().filter(|a| belongs(&a.track_group));
+        needed.extend(addresses.filter(|a| !a.no_track).filter_map(|a| a.interface.as_deref()));
+        let routes = model.static_routes.iter().filter(|r| belongs(&r.track_group) && !r.no_track);
+        needed.extend(routes.flat_map(needed_by));
+        let rules = model.static_rules.iter().filter(|r| belongs(&r.track_group) && !r.no_track);
+        needed.extend(rules.flat_map(Rule::interfaces));
     }
     let mut seen = HashSet::new();
     let mut out = Vec::new();
@@ -371,9 +350,7 @@ fn tracks(
         }
     }
     // A weight for the own interface, or for one that is needed anyway, is ignored, as in Keepalived.
-    let tracked: Vec<_> =
-        instance.tracks.interfaces.iter().filter(|t| Some(&*t.name) != own).collect();
-    for item in tracked {
+    for item in instance.tracks.interfaces.iter().filter(|t| Some(&*t.name) != own) {
         interfaces.add(&item.name, is_needed(item).then_some(instance.name.text.as_str()));
         if seen.insert(item.name.text.clone()) {
             out.push(weighted_track(ids, TrackKind::Interface, item));
@@ -419,29 +396,14 @@ fn is_needed(item: &Tracked) -> bool {
 }
 
 fn weighted_track(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
-    let weight = item.weight;
-    track(
-        ids,
-        kind,
-        &item.name,
-        (weight.value != 0).then_some(i32::from(weight.value)),
-        weight.reverse,
-    )
+    let weight = (item.weight.value != 0).then_some(i32::from(item.weight.value));
+    track(ids, kind, &item.name, weight, item.weight.reverse)
 }
 
 fn track(ids: &mut Ids, kind: TrackKind, name: &str, weight: Option<i32>, reverse: bool) -> Track {
-    Track {
-        id: ids.tracker(kind, name),
-        kind,
-        name: name.to_owned(),
-        weight,
-        reverse,
-        holds_init: weight.is_none()
-            && matches!(
-                kind,
-                TrackKind::Script | TrackKind::File | TrackKind::Process | TrackKind::Proxy
-            ),
-    }
+    use TrackKind::{File, Process, Proxy, Script};
+    let holds_init = weight.is_none() && matches!(kind, Script | File | Process | Proxy);
+    Track { id: ids.tracker(kind, name), kind, name: name.to_owned(), weight, reverse, holds_init }
 }
 
 fn group_config(group: &SyncGroup, ids: &mut Ids, interfaces: &mut InterfaceList) -> GroupConfig {

@@ -5,15 +5,13 @@ mod events;
 mod kernel;
 mod netlink_port;
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 
-use control::SCHEMA;
-use control::Timestamp;
 use control::snapshot::{
     Group, Instance, Interface, Item, Peer, Priority, Rejected, SecondMaster, Settings, Snapshot,
     Takeover, Term, Tracker,
 };
+use control::{SCHEMA, Timestamp};
 use keepalived_conf::model::vrrp as m;
 use role::{Frame, timestamp};
 use sorting::Arrange as _;
@@ -24,7 +22,7 @@ pub(crate) use self::events::{log_objects, record_event};
 use self::kernel::kernel_problems;
 pub(crate) use self::kernel::log_kernel_notice;
 use crate::diagnosis::recent_stalls;
-use crate::kernel::{KernelState, ObjectKind, Owner, text};
+use crate::kernel::{KernelState, ObjectKind, Owner, is_link_local, text};
 use crate::plan::RouterPlan;
 use crate::tracking::{Fitness, Links, Trackers};
 use crate::view::View;
@@ -41,8 +39,6 @@ pub(crate) fn snapshot(
     let engine = view.engine.snapshot(view.now());
     let node = frame.node(view.model.global.router_id.as_deref());
     let now = engine.time;
-    let names: HashMap<_, _> = engine.routers.iter().map(|r| (r.id, r.name.as_str())).collect();
-    let states: HashMap<_, _> = engine.routers.iter().map(|r| (r.id, r.state)).collect();
     let mut instances = Vec::with_capacity(engine.routers.len());
     for router in &engine.routers {
         let Some(plan) = view.router(router.id) else { continue };
@@ -51,49 +47,37 @@ pub(crate) fn snapshot(
         complete(router, &mut instance);
         instances.push(instance);
     }
-    let groups = engine
-        .groups
-        .iter()
-        .map(|g| {
-            let member = |wanted: vrrp::State| {
-                g.members.iter().filter(|id| states.get(id) == Some(&wanted)).count() as u32
-            };
-            Group {
-                name: g.name.clone(),
-                state: g.state,
-                members: g
-                    .members
-                    .iter()
-                    .filter_map(|id| names.get(id).map(|name| (*name).to_owned()))
-                    .collect(),
-                members_fault: member(vrrp::State::Fault),
-                members_init: member(vrrp::State::Init),
-                terms: Vec::new(),
-                smtp_alert: view.plan.groups.iter().any(|p| p.name == g.name && p.smtp_alert),
-            }
-        })
-        .collect();
-    let mut tracked: Vec<_> = trackers
-        .iter()
-        .map(|(kind, name, status)| Tracker {
-            kind: kind.word().to_owned(),
-            name: name.to_owned(),
-            state: tracker_word(status.state),
-            detail: status.detail.clone(),
-            output: trackers.output(kind, name),
-            since: status.since,
-            failure: status.failure.clone(),
-            stopped: status.is_stopped,
-            changes: status.changes(timestamp(now.unix)),
-        })
-        .collect();
+    let group = |group: &vrrp::GroupSnapshot| {
+        let members = group.members.iter();
+        let count =
+            |state| members.clone().filter(|&&it| view.engine.state(it) == Some(state)).count();
+        Group {
+            name: group.name.clone(),
+            state: group.state,
+            members: members.clone().map(|&it| view.router_name(it)).collect(),
+            members_fault: count(vrrp::State::Fault) as u32,
+            members_init: count(vrrp::State::Init) as u32,
+            terms: Vec::new(),
+            smtp_alert: view.plan.groups.iter().any(|it| it.name == group.name && it.smtp_alert),
+        }
+    };
+    let tracked = trackers.iter().map(|(kind, name, status)| Tracker {
+        kind: kind.word().to_owned(),
+        name: name.to_owned(),
+        state: state_text(status.state),
+        detail: status.detail.clone(),
+        output: trackers.output(kind, name),
+        since: status.since,
+        failure: status.failure.clone(),
+        stopped: status.is_stopped,
+        changes: status.changes(timestamp(now.unix)),
+    });
+    let mut tracked: Vec<_> = tracked.collect();
     tracked.arrange_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
     let interface = |(name, instances): &(String, Vec<String>)| {
         let link = view.kernel.link(name);
         let addresses = view.kernel.addresses_of(name).map(|it| it.ip);
         let own = addresses.filter(|ip| !view.kernel.is_virtual(*ip));
-        let is_link_local =
-            |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
         Interface {
             name: name.clone(),
             index: link.map(|it| it.index),
@@ -111,7 +95,7 @@ pub(crate) fn snapshot(
         node,
         instances,
         announcements: Vec::new(),
-        groups,
+        groups: engine.groups.iter().map(group).collect(),
         trackers: tracked,
         sessions: Vec::new(),
         interfaces: view.plan.interfaces.iter().map(interface).collect(),
@@ -134,16 +118,9 @@ fn instance(
         let (set, repaired) = kernel.state_of(Owner::Router(router.id), kind, index);
         Item { text, set, excluded, repaired }
     };
-    let addresses = plan
-        .objects
-        .addresses
-        .iter()
-        .enumerate()
-        .map(|(index, address)| {
-            let is_excluded = index >= plan.objects.advertised;
-            item(ObjectKind::Address, index, text::address(address), is_excluded)
-        })
-        .collect();
+    let address = |(index, address)| {
+        item(ObjectKind::Address, index, text::address(address), index >= plan.objects.advertised)
+    };
     // A BFD session that is not up yet does not block the router, but is shown.
     let is_pending = |term: &&vrrp::Term| {
         term.kind == TrackKind::Bfd
@@ -154,6 +131,13 @@ fn instance(
     let waiting_for = router.waiting_for.iter().cloned().chain(pending).collect();
     let routes = plan.objects.routes.iter().enumerate();
     let rules = plan.objects.rules.iter().enumerate();
+    let rejected = |rejected: &vrrp::RejectedSender| Rejected {
+        address: rejected.address,
+        reason: rejected.reason.to_string(),
+        hint: rejected.reason.hint().map(str::to_owned),
+        lasting: now.mono.since(rejected.since).as_secs_f64(),
+        heard_ago: now.mono.since(rejected.last_heard).as_secs_f64(),
+    };
     Instance {
         name: router.name.clone(),
         group: router.group.clone(),
@@ -172,24 +156,7 @@ fn instance(
             base: router.base_priority,
             effective: router.effective_priority,
             total: router.total_priority,
-            terms: router
-                .terms
-                .iter()
-                .map(|term| Term {
-                    kind: term.kind.word().to_owned(),
-                    name: term.name.clone(),
-                    state: match (term.kind, term.state) {
-                        // It has no result, and so no effect on this sum.
-                        (TrackKind::Script, TrackerState::Absent) => {
-                            tracker_word(TrackerState::Unknown)
-                        }
-                        (_, state) => tracker_word(state),
-                    },
-                    weight: term.weight,
-                    reverse: term.reverse,
-                    adds: term.adds,
-                })
-                .collect(),
+            terms: router.terms.iter().map(term).collect(),
         },
         faults: router.faults.iter().map(ToString::to_string).collect(),
         waiting_for,
@@ -212,17 +179,7 @@ fn instance(
             lasting: now.mono.since(second.since).as_secs_f64(),
             hint: second.hint(),
         }),
-        rejected: router
-            .rejected
-            .iter()
-            .map(|rejected| Rejected {
-                address: rejected.address,
-                reason: rejected.reason.to_string(),
-                hint: rejected.reason.hint().map(str::to_owned),
-                lasting: now.mono.since(rejected.since).as_secs_f64(),
-                heard_ago: now.mono.since(rejected.last_heard).as_secs_f64(),
-            })
-            .collect(),
+        rejected: router.rejected.iter().map(rejected).collect(),
         duplicates: Vec::new(),
         barriers: Vec::new(),
         handed_over: router.handed_over,
@@ -230,7 +187,7 @@ fn instance(
         drain: None,
         last_drain: None,
         forwarding: Vec::new(),
-        addresses,
+        addresses: plan.objects.addresses.iter().enumerate().map(address).collect(),
         routes: routes.map(|(i, r)| item(ObjectKind::Route, i, text::route(r), false)).collect(),
         rules: rules.map(|(i, r)| item(ObjectKind::Rule, i, text::rule(r), false)).collect(),
         counters: router.statistics,
@@ -283,6 +240,21 @@ fn settings(plan: &RouterPlan, router: &RouterSnapshot) -> Settings {
     }
 }
 
+fn term(term: &vrrp::Term) -> Term {
+    // A script that cannot be run has no result, and so no effect on the priority.
+    let has_no_result = (term.kind, term.state) == (TrackKind::Script, TrackerState::Absent);
+    let state = state_text(if has_no_result { TrackerState::Unknown } else { term.state });
+    let vrrp::Term { weight, reverse, adds, .. } = *term;
+    Term {
+        kind: term.kind.word().to_owned(),
+        name: term.name.clone(),
+        state,
+        weight,
+        reverse,
+        adds,
+    }
+}
+
 fn peer(peer: &vrrp::Peer, now: Time) -> Peer {
     Peer {
         address: peer.address,
@@ -293,7 +265,7 @@ fn peer(peer: &vrrp::Peer, now: Time) -> Peer {
     }
 }
 
-fn tracker_word(state: TrackerState) -> String {
+fn state_text(state: TrackerState) -> String {
     match state {
         TrackerState::Unknown => "unknown".to_owned(),
         TrackerState::Up => "up".to_owned(),
@@ -302,7 +274,6 @@ fn tracker_word(state: TrackerState) -> String {
     }
 }
 
-/// Formats a hardware address.
 fn mac_text(bytes: &[u8]) -> String {
     let parts: Vec<_> = bytes.iter().map(|b| format!("{b:02x}")).collect();
     parts.join(":")

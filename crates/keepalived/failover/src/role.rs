@@ -104,11 +104,9 @@ pub struct Role {
     deferred: Vec<Output>,
     /// The actions on routers' objects that `-D` logs after their transitions.
     unlogged: Vec<(RouterId, &'static str)>,
-    /// The engine has stopped.
     stopped: bool,
 }
 
-/// The timers that belong to no part.
 #[derive(Debug, Default)]
 struct Timers {
     /// When VRRP starts (`vrrp_startup_delay`); `None` once it has.
@@ -133,7 +131,7 @@ impl Role {
         }
         self.start().map_err(io::Error::other)?;
         let mut ready = Vec::new();
-        while !self.stopped || self.leaving.is_busy() || self.anycast.is_draining() {
+        while !self.stopped || self.leaving.core().is_busy() || self.anycast.is_draining() {
             self.turn(&mut ready)?;
         }
         self.finish();
@@ -224,7 +222,7 @@ impl Role {
             self.sources.poll_timeout(),
             self.bfd.poll_timeout(),
             self.anycast.poll_timeout(),
-            self.leaving.poll_timeout(),
+            self.leaving.core().poll_timeout(),
             self.notifications.poll_timeout(),
             self.firewall_check.poll_timeout(),
             self.duplicates.poll_timeout(),
@@ -237,10 +235,8 @@ impl Role {
         if self.timers.start.take_if(|at| *at <= mono).is_some() {
             self.start_engine();
         }
-        if let Some(sources) =
-            self.sources.handle_timeout(view!(self), &self.devices, &self.receivers, mono)
-        {
-            self.report_sources(sources);
+        if self.sources.poll_timeout().is_some_and(|at| at <= mono) {
+            self.report_sources(false);
         }
         if self.devices.take_due_check(mono) && !self.stopped {
             if self.devices.check_settings(&self.model, &self.kernel) {

@@ -28,7 +28,8 @@ impl Scheduling {
         self.max_priority = u8::try_from(global.max_auto_priority).unwrap_or(0);
         self.tolerated = global.min_auto_priority_delay;
         let mut process = global.vrrp_process.clone();
-        // The limit kills the process, and was not meant for the priority that [`Self::request_realtime`] sets implicitly.
+        // The limit kills the process, and was not meant for the priority that [`Self::request_realtime`] sets
+        // implicitly.
         let is_configured = process.rt_priority.is_some() || self.max_priority > 0;
         process.rlimit_rttime = process.rlimit_rttime.filter(|_| is_configured);
         if process == self.process {
@@ -43,8 +44,8 @@ impl Scheduling {
         }
     }
 
-    /// Sets a real-time priority for BFD, because timers of tens of milliseconds now matter. It has no effect if the thread
-    /// already has one, lacks the permission, or the configuration conflicts with it.
+    /// Sets a real-time priority for BFD, because timers of tens of milliseconds now matter. It has no effect if the
+    /// thread already has one, lacks the permission, or the configuration conflicts with it.
     pub(crate) fn request_realtime(&mut self) {
         let is_unwanted = self.process.nice > 0 || self.process.rlimit_rttime.is_some();
         if !std::mem::replace(&mut self.is_requested, true)

@@ -34,10 +34,8 @@ const ADVERTS: Section = 5;
 /// Number of adverts, over all routers, after which routers with authentication are saved. The
 /// engine requires at least every 65,000 adverts of a router.
 const SAVE_EVERY: u32 = 4096;
-/// Number of saved records.
 const MAX_RECORDS: u64 = 2048;
 
-/// General data of the role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GeneralData {
     /// Generation of the configuration that the rest belongs to.
@@ -68,16 +66,12 @@ pub(crate) struct GeneralData {
     pub(crate) replaced_filter: Option<u32>,
     /// Routers that may be MASTER without sending adverts.
     pub(crate) suspects: Vec<Suspect>,
-    /// The drains in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) drains: Option<SavedDrains>,
 }
 
-/// The data of the previous process.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousData {
-    /// Whether there was a previous process.
-    pub(crate) exists: bool,
     pub(crate) routers: Vec<SavedRouter>,
     pub(crate) trackers: SavedTrackers,
     pub(crate) sessions: Vec<SavedSession>,
@@ -103,18 +97,16 @@ impl Store {
     /// The store has a later format version, or writing failed: out of memory.
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
-        let general = all(&earlier, GENERAL).next();
+        let general = all(&earlier, GENERAL).next().unwrap_or_default();
         let trackers: SavedTrackers = all(&earlier, TRACKERS).next().unwrap_or_default();
         let mut routers = routers_of(&earlier);
         refresh_trackers(&mut routers, &trackers);
         let previous = PreviousData {
-            exists: general.is_some(),
             routers,
             trackers,
             sessions: all(&earlier, SESSIONS).next().unwrap_or_default(),
             backlog: Backlog::of(&earlier),
         };
-        let general = general.unwrap_or_default();
         Ok((Self { store, general, earlier, unsaved_adverts: 0, former: None }, previous))
     }
 
@@ -184,7 +176,6 @@ impl Store {
         self.put_routers(saved(routers.ids(), engine, routers));
     }
 
-    /// Saves the states of all tracked objects.
     pub(crate) fn put_trackers(&mut self, trackers: &SavedTrackers) {
         self.put(TRACKERS, [(0, trackers)]);
     }
@@ -201,7 +192,6 @@ impl Store {
         }
     }
 
-    /// Saves new records.
     pub(crate) fn add_records(&mut self, records: &[Record]) {
         self.put(RECORDS, records.iter().map(|record| ((record.seq % MAX_RECORDS) as u32, record)));
     }
@@ -230,7 +220,6 @@ impl Store {
         }
     }
 
-    /// Changes the general data.
     pub(crate) fn update(&mut self, change: impl FnOnce(&mut GeneralData)) {
         let mut general = self.general.clone();
         change(&mut general);
@@ -244,8 +233,7 @@ impl Store {
         &self.general
     }
 
-    /// The latest records of earlier processes, oldest first; only once. There may be thousands: do
-    /// urgent work first.
+    /// The latest records of earlier processes, oldest first; only once. There may be thousands: do urgent work first.
     pub(crate) fn records(&mut self) -> Vec<Record> {
         let mut records: Vec<Record> = all(&std::mem::take(&mut self.earlier), RECORDS).collect();
         records.arrange_by_key(|record| record.seq);
@@ -378,7 +366,7 @@ mod tests {
     fn next_process_reads_what_was_saved() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, previous) = Store::open(file.try_clone().unwrap()).unwrap();
-        assert!(!previous.exists && previous.routers.is_empty());
+        assert!(previous.routers.is_empty());
         let routers =
             [router(1, State::Master), router(2, State::Backup), router(3, State::Backup)];
         store.put_routers(routers.into_iter().enumerate());

@@ -129,7 +129,6 @@ impl SyncDaemons {
         }
     }
 
-    /// Stops managing the daemons.
     fn detach(&mut self) {
         self.thread = None;
         self.last_sent = None;
@@ -195,13 +194,8 @@ struct Reconciler<K, O> {
 
 impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
     fn new(open: O) -> Self {
-        Self {
-            open,
-            kernel: None,
-            interface: SyncInterface::default(),
-            last_error: None,
-            shared_error: SharedError::default(),
-        }
+        let (kernel, interface, last_error, shared_error) = Default::default();
+        Self { open, kernel, interface, last_error, shared_error }
     }
 
     /// Executes commands until the channel closes.
@@ -270,10 +264,8 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Reconciler<K, O> {
     fn log_error(&mut self, text: String) {
         if self.last_error.as_ref() != Some(&text) {
             for (n, line) in text.lines().enumerate() {
-                log::warn!(
-                    "{}{line}",
-                    if n == 0 { "lvs_sync_daemon is not running: " } else { "" }
-                );
+                let prefix = if n == 0 { "lvs_sync_daemon is not running: " } else { "" };
+                log::warn!("{prefix}{line}");
             }
             self.last_error = Some(text);
         }

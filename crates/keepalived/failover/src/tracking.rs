@@ -24,7 +24,6 @@ pub(crate) use self::links::Links;
 pub(crate) use self::sources::{Sources, accept_virtual_source};
 use crate::plan::Plan;
 
-/// The last state of a tracked object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TrackerStatus {
     pub(crate) state: TrackerState,
@@ -65,7 +64,6 @@ impl Observation {
 
 /// Microseconds for which changes are counted.
 const CHANGE_WINDOW: u64 = 600_000_000;
-/// Maximum number of changes that are counted.
 const MAX_CHANGES: usize = 100;
 
 impl TrackerStatus {
@@ -105,7 +103,7 @@ impl Trackers {
         Self { statuses, ..Self::default() }
     }
 
-    /// Sets the state of an object. A planned stop (`is_stopped`) is no failure. Neither it nor an unknown state, as
+    /// Sets the state of an object. A planned stop (`is_stopped`) is not a failure. Neither it nor an unknown state, as
     /// after a BFD neighbour's clean stop, counts as a change.
     pub(crate) fn set(&mut self, observation: Observation, now: Timestamp) {
         let Observation { kind, name, state, detail, is_stopped, is_unservable } = observation;
@@ -146,7 +144,6 @@ impl Trackers {
         marked.map(|(_, name, _)| name.to_owned()).collect()
     }
 
-    /// Sets the last line of a script's output.
     pub(crate) fn set_output(&mut self, script: String, line: String) {
         self.outputs.insert(script, line);
     }
@@ -223,12 +220,8 @@ impl Trackers {
                 .max_by_key(|(it, status)| {
                     let same_counts = (it.rise, it.fall) == (successor.rise, successor.fall);
                     let is_up = status.state == TrackerState::Up;
-                    (
-                        it.command == successor.command,
-                        it.timeout == successor.timeout,
-                        same_counts,
-                        is_up,
-                    )
+                    let same_timeout = it.timeout == successor.timeout;
+                    (it.command == successor.command, same_timeout, same_counts, is_up)
                 });
             if let Some(status) = before.map(|(_, status)| status.clone()) {
                 self.statuses.insert((TrackKind::Script, successor.name.clone()), status);
@@ -252,7 +245,7 @@ impl Trackers {
         }
     }
 
-    /// Drops what a plan no longer tracks.
+    /// Drops the objects that a plan no longer tracks.
     pub(crate) fn retain(&mut self, plan: &Plan) {
         let worker = &plan.worker;
         let proxies: Vec<String> = worker.proxies.parts.iter().map(ToString::to_string).collect();
@@ -313,7 +306,7 @@ fn has_same_meaning(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Trac
     })
 }
 
-/// A user of scripts, identified in a way that is stable over reloads.
+/// The identity of a user of scripts, which is stable over reloads.
 #[derive(PartialEq, Eq, Hash)]
 enum ScriptUser<'a> {
     /// Its interface, family and VRID.

@@ -27,7 +27,6 @@ const PARENT_SETTINGS: [&str; 2] = ["arp_ignore", "arp_filter"];
 /// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
 const SYSCTL_RUN: Duration = Duration::from_millis(250);
 
-/// A change of a kernel setting.
 #[derive(Clone, Debug)]
 struct Setting {
     key: String,
@@ -152,8 +151,7 @@ impl Devices {
             || kernel.link(device.parent).is_some_and(|parent| device.is(link, parent))
     }
 
-    /// Creates configured interfaces that are missing and whose parent exists. `false` if the
-    /// kernel refuses.
+    /// Creates configured interfaces that are missing and whose parent exists. `false` if the kernel refuses.
     pub(crate) fn create(&mut self, model: &Model, kernel: &mut KernelState) -> bool {
         self.local_igmp(model.global.disable_local_igmp);
         let before = std::mem::take(&mut self.errors);
@@ -254,12 +252,11 @@ impl Devices {
         Ok(true)
     }
 
-    /// Failures to create or remove interfaces.
     pub(crate) fn errors(&self) -> &[String] {
         &self.errors
     }
 
-    /// Only a VMAC may answer ARP requests for the addresses on it, and the interface must accept packets with the
+    /// Only a VMAC may reply to ARP requests for the addresses on it, and the interface must accept packets with the
     /// parent's source address.
     fn configure(&mut self, device: &Device<'_>, kernel: &KernelState) {
         let Device { name, families, .. } = device;
@@ -529,7 +526,6 @@ impl Devices {
         self.created.iter().cloned().collect()
     }
 
-    /// Whether we created an interface.
     pub(crate) fn is_managed(&self, name: &str) -> bool {
         self.created.contains(name)
     }

@@ -15,7 +15,6 @@ use wire::{Family, ah};
 use crate::plan::RouterPlan;
 use crate::view::View;
 
-/// The key of a receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct ReceiverKey {
     /// The interface name; `None` receives unicast on all interfaces.
@@ -46,10 +45,8 @@ impl ReceiverKey {
     }
 }
 
-/// The required settings of a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ReceiverSettings {
-    /// Multicast groups.
     groups: BTreeSet<IpAddr>,
     /// Virtual router ids. On a VMAC others are ignored: all VMACs of an interface receive the same
     /// multicast, which must not count twice.
@@ -105,11 +102,6 @@ struct OpenReceiver {
 }
 
 impl OpenReceiver {
-    /// Whether the open socket is sufficient; the routers that it serves can change.
-    fn serves(&self, wanted: &ReceiverSettings) -> bool {
-        self.wanted.groups == wanted.groups
-    }
-
     /// Whether an advert is for a router of this receiver.
     fn concerns(&self, datagram: &Datagram<'_>) -> bool {
         self.key.device.is_none()
@@ -117,8 +109,7 @@ impl OpenReceiver {
     }
 }
 
-/// The virtual router id of an advert, with or without an authentication header; `None` if it is
-/// too short.
+/// The virtual router id of an advert, with or without an authentication header; `None` if it is too short.
 fn vrid_of(datagram: &Datagram<'_>) -> Option<u8> {
     let payload = match *datagram {
         Datagram::V6 { payload, .. } => payload,
@@ -135,10 +126,11 @@ fn vrid_of(datagram: &Datagram<'_>) -> Option<u8> {
     payload.get(1).copied()
 }
 
-/// The open sockets.
+#[derive(Default)]
 pub(crate) struct Receivers {
     open: HashMap<u64, OpenReceiver>,
-    next_token: u64,
+    /// How many receivers were ever opened, so that tokens are not reused.
+    opened: u64,
     batch: RecvBatch,
     /// Interface, family and protocol of the receivers on one interface.
     served: HashSet<(u32, Family, u8)>,
@@ -150,16 +142,6 @@ pub(crate) struct Receivers {
 pub(crate) const FIRST_TOKEN: u64 = 1000;
 
 impl Receivers {
-    pub(crate) fn new() -> Self {
-        Self {
-            open: HashMap::new(),
-            next_token: FIRST_TOKEN,
-            batch: RecvBatch::default(),
-            served: HashSet::new(),
-            failed: HashMap::new(),
-        }
-    }
-
     /// Opens and closes sockets as the routers require, and logs new errors.
     pub(crate) fn sync(&mut self, view: View<'_>) {
         let View { model, plan, engine, kernel, events, .. } = view;
@@ -174,22 +156,15 @@ impl Receivers {
             },
         );
         let index_of = |name: &str| kernel.index_of(name);
-        let stale: Vec<_> = self
-            .open
-            .iter()
-            .filter(|(_, open)| {
-                let index = open.key.listens_on().map(index_of);
-                wanted.get(&open.key).is_none_or(|wanted| !open.serves(wanted))
-                    || open.has_lost_groups
-                    || index.is_some_and(|index| index != open.ifindex)
-            })
-            .map(|(token, _)| *token)
-            .collect();
-        for token in stale {
-            if let Some(open) = self.open.remove(&token) {
-                // Closing the descriptor deregisters it anyway.
-                let _ = events.deregister(&open.receiver);
-            }
+        let stale = self.open.extract_if(|_, open| {
+            let index = open.key.listens_on().map(index_of);
+            wanted.get(&open.key).is_none_or(|wanted| open.wanted.groups != wanted.groups)
+                || open.has_lost_groups
+                || index.is_some_and(|index| index != open.ifindex)
+        });
+        for (_, open) in stale {
+            // Closing the descriptor deregisters it anyway.
+            let _ = events.deregister(&open.receiver);
         }
         let earlier = std::mem::take(&mut self.failed);
         for (key, wanted) in wanted {
@@ -202,14 +177,11 @@ impl Receivers {
                 open.wanted.clone_from(wanted);
                 continue;
             }
-            let ifindex = match key.listens_on() {
-                None => None,
-                Some(name) => match index_of(name) {
-                    // It is opened when the interface appears.
-                    None => continue,
-                    index => index,
-                },
-            };
+            let ifindex = key.listens_on().and_then(index_of);
+            if ifindex.is_none() && key.listens_on().is_some() {
+                // It is opened when the interface appears.
+                continue;
+            }
             if let Err(error) = self.add(key, wanted, ifindex, events) {
                 let text = format!(
                     "cannot listen for VRRP on {}: {error}",
@@ -281,16 +253,11 @@ impl Receivers {
         for group in &wanted.groups {
             receiver.join(*group, ifindex.unwrap_or(0))?;
         }
-        let token = self.next_token;
-        self.next_token += 1;
+        let token = FIRST_TOKEN + self.opened;
+        self.opened += 1;
         events.register(&receiver, Token(token), Interest::Readable)?;
-        let open = OpenReceiver {
-            key: key.clone(),
-            receiver,
-            ifindex,
-            wanted: wanted.clone(),
-            has_lost_groups: false,
-        };
+        let (key, wanted) = (key.clone(), wanted.clone());
+        let open = OpenReceiver { key, receiver, ifindex, wanted, has_lost_groups: false };
         self.open.insert(token, open);
         Ok(())
     }
@@ -319,12 +286,8 @@ impl Receivers {
                 else {
                     continue;
                 };
-                Datagram::V6 {
-                    src,
-                    dst,
-                    hop_limit: packet.hop_limit.unwrap_or(0),
-                    payload: packet.bytes,
-                }
+                let hop_limit = packet.hop_limit.unwrap_or(0);
+                Datagram::V6 { src, dst, hop_limit, payload: packet.bytes }
             } else {
                 Datagram::V4 { bytes: packet.bytes }
             };

@@ -50,7 +50,6 @@ pub(crate) struct InstanceState {
     pub(crate) halt: Option<Halt>,
 }
 
-/// A state change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) name: String,
@@ -67,10 +66,8 @@ struct Instance {
     until: Option<Time>,
 }
 
-/// The state of a tracked object.
 pub(crate) type TrackerLookup<'a> = &'a dyn Fn(&Track) -> TrackerState;
 
-/// All instances.
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     instances: Vec<Instance>,
@@ -185,7 +182,6 @@ impl Machine {
         each.collect()
     }
 
-    /// The state of every instance.
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &InstanceState> {
         self.instances.iter().map(|it| &it.status)
     }

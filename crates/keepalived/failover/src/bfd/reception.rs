@@ -27,12 +27,10 @@ pub(super) struct Reception {
     woke_at: Option<Time>,
 }
 
-/// The results of loopback probes.
 #[derive(Debug, Default)]
 struct Loopback {
     /// A probe arrived while a neighbour was reachable. Some firewalls always drop them.
     has_passed: bool,
-    /// When a probe was last dropped.
     dropped_at: Option<Time>,
 }
 

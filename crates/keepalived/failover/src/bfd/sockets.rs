@@ -19,7 +19,6 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How many packets are read with one system call.
 pub(super) const BATCH: usize = 8;
 
-/// The open sockets.
 #[derive(Debug)]
 pub(super) struct Sockets {
     receivers: BTreeMap<u64, Receiver>,
@@ -101,8 +100,8 @@ impl Sockets {
                 Err(error) => {
                     self.retry_at = Some(now + RETRY);
                     if self.refused.insert(token, error.kind()).is_none() {
-                        errors
-                            .push(format!("BFD is unavailable: UDP port {}: {error}", hops.port()));
+                        let port = hops.port();
+                        errors.push(format!("BFD is unavailable: UDP port {port}: {error}"));
                     }
                 }
             }
@@ -159,16 +158,14 @@ impl Sockets {
             if due.is_empty() || is_foreign {
                 continue;
             }
-            let list: Vec<Packet<'_>> = due
-                .iter()
-                .map(|it| Packet {
-                    ifindex: index_of(&it.key),
-                    source: it.key.local,
-                    destination: (it.key.remote, it.key.hops.port()).into(),
-                    hop_limit: it.ttl,
-                    bytes: &it.payload,
-                })
-                .collect();
+            let list = due.iter().map(|it| Packet {
+                ifindex: index_of(&it.key),
+                source: it.key.local,
+                destination: (it.key.remote, it.key.hops.port()).into(),
+                hop_limit: it.ttl,
+                bytes: &it.payload,
+            });
+            let list: Vec<_> = list.collect();
             let own = self.receivers.get(&token((Hops::Private, family))).filter(|_| is_private);
             let failures = match (own, &mut self.senders[usize::from(family == Family::V6)]) {
                 (Some(receiver), _) => receiver.send(&list),

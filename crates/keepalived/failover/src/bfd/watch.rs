@@ -36,10 +36,10 @@ const NEGOTIATION_TIME: Duration = Duration::from_millis(200);
 const LINGER: Duration = Duration::from_secs(5);
 /// The longest expected time to replace this process: a busy machine starts programs slowly.
 pub(super) const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
-/// Maximum number of neighbours that may watch us.
+/// Maximum number of neighbours that may monitor us.
 const MAX_WATCHERS: usize = 32;
 
-/// The paths that are watched, by us or by the neighbour.
+/// The paths that we or the neighbour monitor.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     /// The path that each router wants monitored.
@@ -108,9 +108,7 @@ impl Watch {
         let path = wanted?;
         let pair = self.pairs.entry(path).or_default();
         if !pair.is_watching {
-            pair.is_watching = true;
-            pair.failed_attempts = 0;
-            pair.next = None;
+            (pair.is_watching, pair.failed_attempts, pair.next) = (true, 0, None);
             if !pair.is_settled(sessions) {
                 pair.connect(&path, sessions, now);
             }
@@ -127,9 +125,8 @@ impl Watch {
         sessions: &mut Sessions,
         now: Time,
     ) -> Option<(MasterPath, PathState)> {
-        let (path, pair) =
-            self.pairs.iter_mut().find(|(_, pair)| pair.session == Some(change.session))?;
-        let path = *path;
+        let session = Some(change.session);
+        let (&path, pair) = self.pairs.iter_mut().find(|(_, pair)| pair.session == session)?;
         if !pair.is_watching {
             if change.to == State::Down {
                 self.pairs.remove(&path);
@@ -195,14 +192,11 @@ impl Watch {
         for pair in self.pairs.values_mut() {
             if !pair.is_configured && pair.is_watched(sessions) {
                 pair.next = Some(now + REPLACEMENT_TIME);
-                if let Some(session) = pair.session.take() {
-                    end(session, sessions, now);
-                }
+                pair.end_session(sessions, now);
             }
         }
     }
 
-    /// When to call [`Self::handle_timeout`].
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.pairs.values().filter_map(|pair| pair.next).min()
     }
@@ -222,9 +216,7 @@ impl Watch {
             if !pair.is_watching {
                 unneeded.push(*path);
             } else if pair.is_stale(sessions) {
-                if let Some(session) = pair.session.take() {
-                    end(session, sessions, now);
-                }
+                pair.end_session(sessions, now);
                 pair.connect(path, sessions, now);
             } else if let Some(state) = pair.state(sessions) {
                 pair.failed_attempts = 0;
@@ -255,9 +247,7 @@ impl Watch {
             if pair.is_configured == is_configured && (exists || pair.session.is_none()) {
                 continue;
             }
-            if let Some(session) = pair.session.take() {
-                end(session, sessions, now);
-            }
+            pair.end_session(sessions, now);
             pair.next = Some(now);
         }
     }
@@ -271,7 +261,7 @@ impl Watch {
         }
     }
 
-    /// The neighbours that watch this address of ours.
+    /// The neighbours that monitor this local address.
     pub(super) fn watchers(
         &self,
         (interface, source): (InterfaceId, IpAddr),
@@ -299,6 +289,12 @@ impl Watch {
 }
 
 impl Pair {
+    fn end_session(&mut self, sessions: &mut Sessions, now: Time) {
+        if let Some(session) = self.session.take() {
+            end(session, sessions, now);
+        }
+    }
+
     /// The path's state, if the session is up.
     fn state(&self, sessions: &Sessions) -> Option<PathState> {
         let session = sessions.session(self.session?)?;
@@ -345,9 +341,7 @@ impl Pair {
 
     /// Ends the attempt, and schedules the next one with exponential backoff.
     fn back_off(&mut self, sessions: &mut Sessions, now: Time) {
-        if let Some(session) = self.session.take() {
-            end(session, sessions, now);
-        }
+        self.end_session(sessions, now);
         let pause = MIN_BACKOFF.saturating_mul(1 << self.failed_attempts.min(16)).min(MAX_BACKOFF);
         self.failed_attempts += 1;
         self.next = Some(now + pause);

@@ -18,9 +18,7 @@ use super::Task;
 use crate::kernel::{KernelState, Owner};
 use crate::view::View;
 
-/// The interval between ARP probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// How long to wait for replies.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a router is probed after its last advert or reply. The engine repeats an event only every five minutes.
 const SUSPECT_LIFETIME: Duration = Duration::from_secs(320);
@@ -50,7 +48,6 @@ struct Candidate {
     contradictions: u8,
 }
 
-/// The parameters for probing one suspect.
 #[derive(Debug)]
 struct Probe {
     instance: String,
@@ -113,7 +110,6 @@ type Results = Vec<(Option<Ipv4Addr>, Probe)>;
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
     candidates: Vec<Candidate>,
-    /// The running probe thread.
     running: Option<Task<Results>>,
     next_probe: Option<Time>,
 }
@@ -195,10 +191,8 @@ impl Duplicates {
             let (sign, hint) = (it.sign.clone(), it.hint.clone());
             Some(Duplicate { address: it.address.into(), holds: holds.into(), sign, hint, since })
         };
-        suspects
-            .filter(|it| it.instance == router.name && router.state == State::Master)
-            .filter_map(shown)
-            .collect()
+        let own = suspects.filter(|it| it.instance == router.name && router.state == State::Master);
+        own.filter_map(shown).collect()
     }
 
     fn candidate(&mut self, instance: &str, address: Ipv4Addr) -> Option<&mut Candidate> {

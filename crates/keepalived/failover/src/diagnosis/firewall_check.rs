@@ -25,7 +25,6 @@ pub(crate) struct FirewallCheck {
     next_check: Option<Time>,
 }
 
-/// The difference from the previous check.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Changes {
     appeared: Vec<Barrier>,

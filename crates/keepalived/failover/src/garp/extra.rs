@@ -30,12 +30,10 @@ impl ExtraAnnouncements {
         }
     }
 
-    /// When the next one is due.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// The routers whose announcement is due.
     pub(super) fn due(&mut self, now: Time) -> Vec<RouterId> {
         let mut out = Vec::new();
         while let Some(&(at, router)) = self.queue.first()

@@ -10,7 +10,6 @@ use vrrp::Time;
 
 use crate::plan::{Intervals, Lane};
 
-/// The type of an announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     /// Gratuitous ARP.
@@ -24,7 +23,6 @@ pub(super) enum Kind {
 pub(super) struct Frame {
     /// Index of the interface to send it on.
     pub(super) ifindex: u32,
-    /// The announced address.
     pub(super) address: IpAddr,
     /// The whole frame, link header included; shared by the repetitions.
     pub(super) bytes: Rc<[u8]>,
@@ -42,7 +40,6 @@ struct Queue {
     next: Time,
 }
 
-/// Queues of frames.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     queues: HashMap<(Lane, Kind), Queue>,

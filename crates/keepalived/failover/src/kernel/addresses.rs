@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use netlink::AddressFlags;
+use netlink::{Address, AddressFlags};
 
 #[derive(Debug, Default)]
 struct OnLink {
     /// In the order of arrival, which is the kernel's.
-    order: BTreeMap<u64, netlink::Address>,
+    order: BTreeMap<u64, Address>,
     positions: BTreeMap<(IpAddr, u8), u64>,
 }
 
@@ -21,14 +21,14 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn insert(&mut self, address: netlink::Address) {
+    pub(super) fn insert(&mut self, address: Address) {
         let link = self.links.entry(address.ifindex).or_default();
-        let position =
-            *link.positions.entry((address.ip, address.prefix_len)).or_insert_with(|| {
-                self.arrivals += 1;
-                *self.count.entry(address.ip).or_default() += 1;
-                self.arrivals
-            });
+        let key = (address.ip, address.prefix_len);
+        let position = *link.positions.entry(key).or_insert_with(|| {
+            self.arrivals += 1;
+            *self.count.entry(address.ip).or_default() += 1;
+            self.arrivals
+        });
         link.order.insert(position, address);
     }
 
@@ -57,7 +57,7 @@ impl Addresses {
     }
 
     /// The existing address that corresponds to this one.
-    pub(super) fn get(&self, wanted: &netlink::Address) -> Option<&netlink::Address> {
+    pub(super) fn get(&self, wanted: &Address) -> Option<&Address> {
         let link = self.links.get(&wanted.ifindex)?;
         link.order.get(link.positions.get(&(wanted.ip, wanted.prefix_len))?)
     }
@@ -67,7 +67,7 @@ impl Addresses {
         &self,
         ifindex: u32,
         ip: IpAddr,
-    ) -> impl Iterator<Item = &netlink::Address> {
+    ) -> impl Iterator<Item = &Address> {
         self.links.get(&ifindex).into_iter().flat_map(move |link| {
             let positions = link.positions.range((ip, 0)..=(ip, u8::MAX));
             positions.filter_map(move |(_, position)| link.order.get(position))
@@ -75,7 +75,7 @@ impl Addresses {
     }
 
     /// Whether we have added it exactly like this.
-    pub(super) fn is_set(&self, wanted: &netlink::Address) -> bool {
+    pub(super) fn is_set(&self, wanted: &Address) -> bool {
         self.get(wanted).is_some_and(|existing| {
             let flags = AddressFlags::SETTABLE;
             existing.is_ours()
@@ -98,15 +98,15 @@ impl Addresses {
     }
 
     /// The addresses of all interfaces that have this IP address.
-    pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &netlink::Address> {
+    pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &Address> {
         self.links.keys().flat_map(move |&index| self.with_any_prefix(index, ip))
     }
 
-    pub(super) fn of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> + Clone {
+    pub(super) fn of(&self, ifindex: u32) -> impl Iterator<Item = &Address> + Clone {
         self.links.get(&ifindex).into_iter().flat_map(|link| link.order.values())
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &netlink::Address> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Address> {
         self.links.values().flat_map(|link| link.order.values())
     }
 }

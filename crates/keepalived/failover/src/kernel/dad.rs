@@ -40,7 +40,7 @@ impl KernelState {
         let mut keys = (0..=128).map(|length| Key::Address(address.ifindex, address.ip, length));
         keys.find_map(|key| {
             let &(owner, _) = self.held.get(&key)?.iter().find(|(owner, index)| {
-                let object = self.slots.get(owner).and_then(|it| it.entries.get(*index)?.object.as_ref());
+                let object = self.entry(*owner, *index).and_then(|it| it.object.as_ref());
                 matches!(owner, Owner::Router(_))
                     && matches!(object, Some(Object::Address(it)) if it.flags.contains(AddressFlags::NODAD))
             })?;

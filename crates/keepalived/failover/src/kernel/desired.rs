@@ -16,7 +16,7 @@ use super::repair::Budget;
 use super::{KernelState, ObjectKind, ObjectSet, Owner, text};
 
 /// An address, route or rule of an owner.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Entry {
     kind: ObjectKind,
     pub(super) text: String,
@@ -28,8 +28,7 @@ pub(super) struct Entry {
     pub(super) set: bool,
     /// We added it (or may have, if the response was lost): it is removed when no owner needs it.
     pub(super) ours: bool,
-    /// It existed before us and belongs to the machine. If it is removed it is restored, but it
-    /// stays when we stop.
+    /// It existed before us and belongs to the machine. If it is removed it is restored, but it stays when we stop.
     pub(super) preexisting: bool,
     /// The machine removed its own IPv6 address, which had another prefix, and may be about to add it again. The value
     /// is whether the link was up at the last check.
@@ -158,8 +157,7 @@ impl KernelState {
             return;
         }
         self.remove_from_index(owner);
-        // Queued requests belong to the old list; objects that they would have added are added
-        // below.
+        // Queued requests belong to the old list; objects that they would have added are added below.
         self.cancel_additions(owner);
         let hops = self.slots.get(&owner).map(|slot| slot.hops).unwrap_or_default();
         let old = self.slots.insert(owner, Slot { hops, ..Slot::new(objects) });
@@ -184,12 +182,9 @@ impl KernelState {
                 let Some(object) = &entry.object else { continue };
                 // Routes to one destination share a key, and so do rules of one priority.
                 let similar = positions.get(&object.key()).map_or(&[][..], Vec::as_slice);
-                let equal =
-                    similar.iter().rfind(|&&position| old.entries[position].object == entry.object);
-                let known =
-                    equal.or(similar.last()).and_then(|&position| old.entries.get_mut(position));
-                let known =
-                    known.and_then(|known| known.object.clone().map(|object| (known, object)));
+                let equal = similar.iter().rfind(|&&at| old.entries[at].object == entry.object);
+                let known = equal.or(similar.last()).and_then(|&at| old.entries.get_mut(at));
+                let known = known.and_then(|it| it.object.clone().map(|object| (it, object)));
                 match known {
                     // Objects in both lists stay untouched.
                     Some((known, old)) if old == *object && is_settled(known) => {
@@ -320,14 +315,11 @@ impl KernelState {
         let mut found = Vec::new();
         for entry in &slot.entries {
             let Some(object) = entry.object.as_ref().filter(|it| is_wanted(it)) else { continue };
-            let left = match object {
-                Object::Address(a) => {
-                    self.addresses.get(a).is_some() && self.must_remove(object, &slot.objects)
-                }
-                // Deleting a missing route or rule only costs a refused request.
-                Object::Route(..) | Object::Rule(_) => self.must_remove(object, &slot.objects),
-            };
-            if left && self.holders_of(object).next().is_none() {
+            // Deleting a missing route or rule only costs a refused request.
+            let may_exist =
+                !matches!(object, Object::Address(it) if self.addresses.get(it).is_none());
+            let is_unused = || self.holders_of(object).next().is_none();
+            if may_exist && self.must_remove(object, &slot.objects) && is_unused() {
                 found.push((entry.text.clone(), object.clone()));
             }
         }
@@ -337,7 +329,7 @@ impl KernelState {
     }
 
     /// After interfaces have changed, adds the missing or changed objects of the owners that `concerns` selects.
-    pub(super) fn look_up_interfaces(&mut self, concerns: impl Fn(&ObjectSet) -> bool) {
+    pub(super) fn resolve_held(&mut self, concerns: impl Fn(&ObjectSet) -> bool) {
         let held = self.slots.iter().filter(|(_, slot)| slot.held && concerns(&slot.objects));
         let held: Vec<_> = held.map(|(owner, slot)| (*owner, slot.entries.len())).collect();
         for (owner, count) in held {
@@ -355,6 +347,10 @@ impl KernelState {
 
     // ---- index of held objects --------------------------------------------------------------
 
+    pub(super) fn entry(&self, owner: Owner, index: usize) -> Option<&Entry> {
+        self.slots.get(&owner)?.entries.get(index)
+    }
+
     pub(super) fn entry_mut(&mut self, owner: Owner, index: usize) -> Option<&mut Entry> {
         self.slots.get_mut(&owner)?.entries.get_mut(index)
     }
@@ -365,20 +361,16 @@ impl KernelState {
         object: &'a Object,
     ) -> impl Iterator<Item = ((Owner, usize), &'a Entry)> {
         self.held.get(&object.key()).into_iter().flatten().filter_map(move |&(owner, index)| {
-            let entry = self.slots.get(&owner)?.entries.get(index)?;
+            let entry = self.entry(owner, index)?;
             entry.object.as_ref()?.same(object).then_some(((owner, index), entry))
         })
     }
 
     /// Transfers an object to other owners that need exactly the same. `false` if there are none.
     pub(super) fn transfer(&mut self, object: &Object) -> bool {
-        let holders: Vec<_> = self
-            .holders_of(object)
-            .filter(|(_, entry)| {
-                entry.object.as_ref().is_some_and(|it| !it.needs_removal_of(object))
-            })
-            .map(|(position, _)| position)
-            .collect();
+        let fits = |it: &Entry| it.object.as_ref().is_some_and(|it| !it.needs_removal_of(object));
+        let holders = self.holders_of(object).filter(|(_, entry)| fits(entry));
+        let holders: Vec<_> = holders.map(|(position, _)| position).collect();
         for &(owner, index) in &holders {
             if let Some(entry) = self.entry_mut(owner, index) {
                 entry.ours = true;
@@ -519,40 +511,17 @@ impl KernelState {
         removed.into_keys().collect()
     }
 
-    /// The addresses that an owner holds.
     pub(crate) fn held_addresses(&self, owner: Owner) -> impl Iterator<Item = &netlink::Address> {
-        self.slots
-            .get(&owner)
-            .filter(|slot| slot.held)
-            .into_iter()
-            .flat_map(|slot| &slot.entries)
-            .filter_map(|entry| match &entry.object {
-                Some(Object::Address(address)) => Some(address),
-                _ => None,
-            })
+        let slot = self.slots.get(&owner).filter(|slot| slot.held);
+        slot.into_iter().flat_map(|slot| &slot.entries).filter_map(|entry| match &entry.object {
+            Some(Object::Address(address)) => Some(address),
+            _ => None,
+        })
     }
 }
 
 fn entries(objects: &ObjectSet) -> Vec<Entry> {
-    let entry = |kind, text, tracked| Entry {
-        kind,
-        text,
-        tracked,
-        object: None,
-        set: false,
-        ours: false,
-        preexisting: false,
-        ifup_wait: None,
-        abandoned: false,
-        lost_source: false,
-        chosen: Vec::new(),
-        former_interface: None,
-        is_queued: false,
-        repaired: 0,
-        removed: None,
-        budget: Budget::default(),
-        last_error: None,
-    };
+    let entry = |kind, text, tracked| Entry { kind, text, tracked, ..Entry::default() };
     let addresses =
         objects.addresses.iter().map(|a| entry(ObjectKind::Address, text::address(a), !a.no_track));
     let routes =
@@ -562,7 +531,7 @@ fn entries(objects: &ObjectSet) -> Vec<Entry> {
 }
 
 /// Takes objects in the order of their addition. Rules and routes go first, because they depend on the addresses.
-/// A narrow rule goes before a wide one, for which the kernel could take it.
+/// A narrow rule goes before a wide one, because the kernel could mistake the two.
 fn in_order_of_removal(mut objects: Vec<(String, Object)>) -> Vec<(String, Object)> {
     objects.reverse();
     objects.arrange_by_key(|(_, object)| match object {

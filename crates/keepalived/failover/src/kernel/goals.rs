@@ -1,5 +1,4 @@
-//! Schedules retries: with exponential backoff, or earlier if something changed that may have
-//! caused the failure.
+//! Schedules retries: with exponential backoff, or earlier if something changed that may have caused the failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +38,6 @@ struct UnmetGoal {
     pause: Duration,
 }
 
-/// The conditions that are not met.
 #[derive(Debug, Default)]
 pub(super) struct Goals {
     unmet: BTreeMap<Goal, UnmetGoal>,
@@ -49,19 +47,15 @@ pub(super) struct Goals {
 impl Goals {
     /// An attempt failed: the next one follows after twice the last pause.
     pub(super) fn refused(&mut self, goal: Goal, now: Time) {
-        let pause = self
-            .unmet
-            .get(&goal)
-            .map_or(MIN_BACKOFF, |last| (last.pause * 2).clamp(MIN_BACKOFF, MAX_BACKOFF));
+        let last = self.unmet.get(&goal).map_or(Duration::ZERO, |last| last.pause);
+        let pause = (last * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         self.set(goal, UnmetGoal { at: Some(now + pause), not_before: now + MIN_BACKOFF, pause });
     }
 
     /// Schedules the next attempt after a fixed pause.
     pub(super) fn postpone(&mut self, goal: Goal, now: Time, pause: Duration) {
-        self.set(
-            goal,
-            UnmetGoal { at: Some(now + pause), not_before: now + pause, pause: MIN_BACKOFF },
-        );
+        let at = now + pause;
+        self.set(goal, UnmetGoal { at: Some(at), not_before: at, pause: MIN_BACKOFF });
     }
 
     fn set(&mut self, goal: Goal, unmet: UnmetGoal) {
@@ -107,7 +101,6 @@ impl Goals {
         }
     }
 
-    /// When the next attempt is due.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.order.first().map(|(at, _)| *at)
     }

@@ -57,6 +57,6 @@ fn is_addressed(hop: &NextHop, addresses: &Addresses, is_up: impl Fn(u32) -> boo
 }
 
 /// Whether it is a link-local IPv6 address, which does not show which network an interface is on.
-pub(super) fn is_link_local(ip: &IpAddr) -> bool {
+pub(crate) fn is_link_local(ip: &IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }

@@ -79,7 +79,7 @@ impl Object {
     }
 
     /// Whether changing `old`, which is the [same](Self::same) object, to this requires removing it
-    /// first: only lifetimes of addresses, and flags of those of IPv6, can be changed in place.
+    /// first: only the lifetimes of addresses and the flags of IPv6 addresses can be changed in place.
     pub(super) fn needs_removal_of(&self, old: &Self) -> bool {
         match (self, old) {
             (Self::Address(new), Self::Address(old)) => {
@@ -107,6 +107,15 @@ impl Object {
             Self::Address(address) => Some(address.ifindex),
             Self::Route(route) => route.common_way()?.ifindex,
             Self::Rule(_) => None,
+        }
+    }
+
+    /// The protocol number of a route or a rule.
+    pub(super) fn protocol(&self) -> Option<u8> {
+        match self {
+            Self::Address(_) => None,
+            Self::Route(route) => Some(route.protocol),
+            Self::Rule(rule) => Some(rule.protocol),
         }
     }
 
@@ -157,16 +166,10 @@ pub(super) fn is_exact_route(ours: &netlink::Route, reported: &netlink::Route) -
 
 /// Whether a reported rule is ours.
 pub(super) fn same_rule(ours: &netlink::Rule, reported: &netlink::Rule) -> bool {
-    (ours.family, ours.priority, ours.from, ours.to, &ours.iif, &ours.oif, ours.fwmark)
-        == (
-            reported.family,
-            reported.priority,
-            reported.from,
-            reported.to,
-            &reported.iif,
-            &reported.oif,
-            reported.fwmark,
-        )
+    (ours.family, ours.priority, ours.fwmark)
+        == (reported.family, reported.priority, reported.fwmark)
+        && (ours.from, ours.to) == (reported.from, reported.to)
+        && (&ours.iif, &ours.oif) == (&reported.iif, &reported.oif)
         && (ours.action == reported.action
             || ours.l3mdev && matches!(reported.action, RuleAction::Lookup(_)))
 }
@@ -174,14 +177,8 @@ pub(super) fn same_rule(ours: &netlink::Rule, reported: &netlink::Rule) -> bool 
 /// Whether a reported rule is exactly ours, and not a similar one with the same priority.
 pub(super) fn is_exact_rule(ours: &netlink::Rule, reported: &netlink::Rule) -> bool {
     same_rule(ours, reported)
-        && (ours.tos, ours.ip_proto, &ours.sport, &ours.dport, &ours.uid_range)
-            == (
-                reported.tos,
-                reported.ip_proto,
-                &reported.sport,
-                &reported.dport,
-                &reported.uid_range,
-            )
+        && (ours.tos, ours.ip_proto) == (reported.tos, reported.ip_proto)
+        && (&ours.sport, &ours.dport) == (&reported.sport, &reported.dport)
+        && (&ours.uid_range, ours.protocol) == (&reported.uid_range, reported.protocol)
         && ours.suppress_prefixlength == reported.suppress_prefixlength
-        && ours.protocol == reported.protocol
 }

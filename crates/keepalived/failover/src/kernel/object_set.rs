@@ -4,9 +4,12 @@ use std::net::IpAddr;
 
 use keepalived_conf::model::{Address, Instance, Model, Network, Route, Rule};
 
+use super::is_link_local;
+
 /// Selects one of the lists in an [`ObjectSet`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum ObjectKind {
+    #[default]
     Address,
     Route,
     Rule,
@@ -17,6 +20,7 @@ pub(crate) enum ObjectKind {
 pub(crate) struct ObjectSet {
     /// Addresses, advertised ones first.
     pub(crate) addresses: Vec<Address>,
+    /// How many of the addresses are advertised.
     pub(crate) advertised: usize,
     pub(crate) routes: Vec<Route>,
     pub(crate) rules: Vec<Rule>,
@@ -26,12 +30,11 @@ pub(crate) struct ObjectSet {
     pub(crate) is_owner: bool,
     /// Traffic to the addresses is dropped while they are held (`no_accept`).
     pub(crate) is_blocked: bool,
-    /// The instance's interface.
     pub(crate) interface: Option<String>,
 }
 
 impl ObjectSet {
-    /// What an instance holds while it is MASTER.
+    /// The objects that an instance holds while it is MASTER.
     pub(crate) fn of(instance: &Instance) -> Self {
         Self {
             addresses: instance.all_addresses().cloned().chain(link_locals(instance)).collect(),
@@ -45,7 +48,7 @@ impl ObjectSet {
         }
     }
 
-    /// What is held from start to stop.
+    /// The objects that are held from start to stop.
     pub(crate) fn statics(model: &Model) -> Self {
         Self {
             addresses: model.static_addresses.clone(),
@@ -71,7 +74,7 @@ impl ObjectSet {
 /// neighbours there, and drops the packets that it forwards to them. It is derived from the virtual MAC, so it is the
 /// same on all nodes, and only the MASTER uses it.
 fn link_locals(instance: &Instance) -> Vec<Address> {
-    let is_local = |it: &Address| matches!(it.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let is_local = |it: &Address| is_link_local(&it.ip());
     let vrid = u16::from(instance.vrid.get());
     let ip = IpAddr::from([0xfe80, 0, 0, 0, 0x200, 0x5eff, 0xfe00, 0x200 | vrid]);
     let mut added: Vec<Address> = Vec::new();

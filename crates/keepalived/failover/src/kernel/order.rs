@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink::{AddressFlags, Link, LinkKind};
+use netlink::{Address, AddressFlags, Link, LinkKind};
 use vrrp::Time;
 
+use super::desired::Entry;
 use super::object::{Key, Object};
 use super::{KernelState, Owner, is_on};
 
@@ -20,7 +21,7 @@ pub(super) type Subnet = (u32, u32, u8);
 impl KernelState {
     /// Handles a new address of the machine: remembers it if it is primary, and marks its interface if it is secondary
     /// to ours.
-    pub(super) fn note_order(&mut self, address: &netlink::Address) {
+    pub(super) fn note_order(&mut self, address: &Address) {
         let is_foreign = self.is_foreign(address);
         let is_listed = || {
             let object = Object::Address(address.clone());
@@ -29,9 +30,10 @@ impl KernelState {
         };
         let Some(subnet) = subnet(address).filter(|_| is_foreign || is_listed()) else { return };
         if self.before(address).next().is_none() {
-            if is_foreign && (self.first.len() < MAX_PRIMARIES || self.first.contains_key(&subnet))
+            if is_foreign
+                && (self.primaries.len() < MAX_PRIMARIES || self.primaries.contains_key(&subnet))
             {
-                self.first.insert(subnet, address.ip);
+                self.primaries.insert(subnet, address.ip);
             }
         } else if self.ours_before(address).next().is_some() {
             self.misordered.insert(address.ifindex);
@@ -40,17 +42,17 @@ impl KernelState {
 
     /// Remembers a static primary address that another program removed. The kernel reports the secondary ones first, so
     /// they are restored before it. An address that was only promoted does not replace the remembered one.
-    pub(super) fn note_static_primary(&mut self, address: &netlink::Address) {
+    pub(super) fn note_static_primary(&mut self, address: &Address) {
         if self.is_static(address)
             && let Some(subnet) = subnet(address)
             && self.before(address).next().is_none()
         {
-            self.first.entry(subnet).or_insert(address.ip);
+            self.primaries.entry(subnet).or_insert(address.ip);
         }
     }
 
     /// After another program removed an address, records whether a VMAC now has the only route to its subnet.
-    pub(super) fn note_left_to_vmacs(&mut self, address: &netlink::Address) {
+    pub(super) fn note_left_to_vmacs(&mut self, address: &Address) {
         if !self.on_vmacs_above(address).is_empty() && self.before(address).next().is_none() {
             self.left_to_vmacs.extend(subnet(address));
         }
@@ -58,7 +60,7 @@ impl KernelState {
 
     /// If a new address restores its subnet's route, moves the routes of VMACs behind it: with `arp_filter`, the
     /// interface replies for the machine's address only while its route is the first.
-    pub(super) fn move_vmacs_behind_parent(&mut self, address: &netlink::Address, now: Time) {
+    pub(super) fn move_vmacs_behind_parent(&mut self, address: &Address, now: Time) {
         if subnet(address).is_some_and(|it| self.left_to_vmacs.remove(&it)) {
             let above = self.on_vmacs_above(address);
             self.lost.extend(above.iter().map(|&((owner, _), ip)| (owner, ip)));
@@ -68,8 +70,8 @@ impl KernelState {
     }
 
     /// Our addresses on the VMACs of this address's interface that create the same route, with their entries.
-    fn on_vmacs_above(&self, address: &netlink::Address) -> Vec<((Owner, usize), IpAddr)> {
-        let route = |it: &netlink::Address| {
+    fn on_vmacs_above(&self, address: &Address) -> Vec<((Owner, usize), IpAddr)> {
+        let route = |it: &Address| {
             let (_, network, length) = subnet(it)?;
             (!it.flags.contains(AddressFlags::NOPREFIXROUTE))
                 .then_some((network, length, it.metric))
@@ -96,9 +98,9 @@ impl KernelState {
     /// it: otherwise one of them would be promoted, and become the machine's source address.
     pub(super) fn move_behind_static(&mut self, object: &Object) {
         let Some((primary_subnet, _)) = self.primary_of(object) else { return };
-        let is_near = |it: &&netlink::Address| subnet(it) == Some(primary_subnet);
+        let is_near = |it: &&Address| subnet(it) == Some(primary_subnet);
         if self.held_addresses(Owner::Static).any(|it| is_near(&it)) {
-            let belongs_to_host = |it: &netlink::Address| {
+            let belongs_to_host = |it: &Address| {
                 self.is_foreign(it) || matches!(self.our_entry(it), Some((Owner::Static, _)))
             };
             // Those behind another address of the machine stay, because other programs' routes would be lost with them.
@@ -122,15 +124,11 @@ impl KernelState {
         if !leaving.is_empty() {
             let stays = |key: &Key| {
                 let &Key::Address(ifindex, ip, prefix_len) = key else { return None };
-                let subnet = subnet(&netlink::Address::new(ifindex, ip, prefix_len))?;
+                let subnet = subnet(&Address::new(ifindex, ip, prefix_len))?;
                 (*leaving.get(&subnet)? != ip).then_some(ifindex)
             };
-            let foreign: Vec<_> = self
-                .addresses
-                .all()
-                .filter(|it| self.is_foreign(it))
-                .map(Key::of_address)
-                .collect();
+            let foreign = self.addresses.all().filter(|it| self.is_foreign(it));
+            let foreign: Vec<_> = foreign.map(Key::of_address).collect();
             self.misordered.extend(self.held.keys().chain(&foreign).filter_map(stays));
         }
         std::mem::take(&mut self.misordered)
@@ -155,35 +153,29 @@ impl KernelState {
     /// Removes addresses, which are then added again behind the others.
     fn readd(&mut self, positions: BTreeSet<(Owner, usize)>) {
         for (owner, index) in positions {
-            let entry = self.entry_mut(owner, index);
-            let known =
-                entry.and_then(|it| it.object.clone().map(|object| (it.text.clone(), object)));
-            if let Some((text, object)) = known {
-                self.remove(owner, text, object);
+            if let Some(Entry { text, object: Some(object), .. }) = self.entry(owner, index) {
+                self.remove(owner, text.clone(), object.clone());
             }
         }
     }
 
-    fn was_primary(&self, address: &netlink::Address) -> bool {
-        subnet(address).is_some_and(|it| self.first.get(&it) == Some(&address.ip))
+    fn was_primary(&self, address: &Address) -> bool {
+        subnet(address).is_some_and(|it| self.primaries.get(&it) == Some(&address.ip))
     }
 
-    fn is_static(&self, address: &netlink::Address) -> bool {
+    fn is_static(&self, address: &Address) -> bool {
         let positions = self.held.get(&Key::of_address(address));
         positions.is_some_and(|all| all.iter().any(|(owner, _)| *owner == Owner::Static))
     }
 
-    fn is_foreign(&self, address: &netlink::Address) -> bool {
+    fn is_foreign(&self, address: &Address) -> bool {
         !address.is_ours()
             && !self.is_virtual(address.ip)
             && !self.held.contains_key(&Key::of_address(address))
     }
 
     /// The addresses of its subnet that precede it.
-    fn before<'a>(
-        &'a self,
-        address: &'a netlink::Address,
-    ) -> impl Iterator<Item = &'a netlink::Address> {
+    fn before<'a>(&'a self, address: &'a Address) -> impl Iterator<Item = &'a Address> {
         let before = self.addresses.of(address.ifindex).take_while(|it| it.ip != address.ip);
         let wanted = subnet(address);
         before.filter(move |it| wanted.is_some() && subnet(it) == wanted)
@@ -192,24 +184,21 @@ impl KernelState {
     /// Our addresses at the start of its subnet, if they precede it, with their entries.
     fn ours_before<'a>(
         &'a self,
-        address: &'a netlink::Address,
+        address: &'a Address,
     ) -> impl Iterator<Item = ((Owner, usize), IpAddr)> + 'a {
         self.before(address).map_while(|it| Some((self.our_entry(it)?, it.ip)))
     }
 
     /// The entry for which we added an address.
-    fn our_entry(&self, address: &netlink::Address) -> Option<(Owner, usize)> {
+    fn our_entry(&self, address: &Address) -> Option<(Owner, usize)> {
         let mut positions = self.held.get(&Key::of_address(address))?.iter().copied();
-        positions.find(|&(owner, index)| {
-            let entry = self.slots.get(&owner).and_then(|slot| slot.entries.get(index));
-            entry.is_some_and(|entry| entry.set && entry.ours)
-        })
+        positions.find(|&(owner, at)| self.entry(owner, at).is_some_and(|it| it.set && it.ours))
     }
 }
 
 /// The subnet within which the kernel orders primary and secondary addresses. A /32 has none, and other programs have
 /// thousands of those.
-fn subnet(address: &netlink::Address) -> Option<Subnet> {
+fn subnet(address: &Address) -> Option<Subnet> {
     let IpAddr::V4(ip) = address.ip else { return None };
     let host_bits = 32_u32.checked_sub(address.prefix_len.into()).filter(|bits| *bits > 0)?;
     let network = ip.to_bits().checked_shr(host_bits).unwrap_or(0);

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink::{AddressFlags, Family, Link, LinkFlags, Network, ROUTE_PROTO};
+use netlink::{Address, AddressFlags, Family, Link, LinkFlags, Network, ROUTE_PROTO};
 
 use super::desired::Slot;
 use super::hops::is_link_local;
@@ -19,7 +19,7 @@ use super::{KernelState, ObjectSet, Owner};
 impl KernelState {
     /// Takes over the unmarked objects of an earlier process.
     pub(crate) fn inherit(&mut self, unmarked: &[String]) {
-        self.inherited = Some(unmarked.iter().cloned().collect());
+        self.inherited = unmarked.iter().cloned().collect();
     }
 
     /// The unmarked objects that we have added, if they have changed since the last call.
@@ -31,8 +31,7 @@ impl KernelState {
         let held = entries.filter(|entry| entry.ours).filter_map(|entry| entry.object.as_ref());
         let leaving = self.removals.values().map(|removal| &removal.object);
         let names = held.chain(leaving).filter(|object| !self.is_marked(object)).map(Object::name);
-        let names: BTreeSet<String> =
-            names.chain(self.inherited.iter().flatten().cloned()).collect();
+        let names: BTreeSet<String> = names.chain(self.inherited.iter().cloned()).collect();
         Some(names.into_iter().collect())
     }
 
@@ -40,7 +39,7 @@ impl KernelState {
     pub(super) fn is_marked(&self, object: &Object) -> bool {
         match object {
             Object::Address(address) => {
-                self.marks && self.addresses.get(address).is_none_or(netlink::Address::is_ours)
+                self.marks && self.addresses.get(address).is_none_or(Address::is_ours)
             }
             _ => has_our_protocol(object),
         }
@@ -49,16 +48,11 @@ impl KernelState {
     /// Whether we have added an existing object.
     pub(super) fn is_ours(&self, object: &Object) -> bool {
         let marked = match object {
-            Object::Address(address) => {
-                self.addresses.get(address).is_some_and(netlink::Address::is_ours)
-            }
+            Object::Address(address) => self.addresses.get(address).is_some_and(Address::is_ours),
             _ => has_our_protocol(object),
         };
         marked
-            || self
-                .inherited
-                .as_ref()
-                .is_some_and(|it| !it.is_empty() && it.contains(&object.name()))
+            || !self.inherited.is_empty() && self.inherited.contains(&object.name())
             || self.holders_of(object).any(|(_, entry)| entry.ours)
     }
 
@@ -75,7 +69,7 @@ impl KernelState {
 
     /// Whether an address that we did not add belongs to the machine: it is configured as static, or the machine would
     /// be unreachable without it, because the instance's interface has no other.
-    fn belongs_to_host(&self, address: &netlink::Address, objects: &ObjectSet) -> bool {
+    fn belongs_to_host(&self, address: &Address, objects: &ObjectSet) -> bool {
         let interface = objects.interface.as_deref().and_then(|name| self.index_of(name));
         // A router needs no global IPv6 address of its own.
         let is_needed =
@@ -84,30 +78,30 @@ impl KernelState {
     }
 
     /// The entries of `static_ipaddress` for an interface. They may not be set yet.
-    fn statics_of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> {
+    fn statics_of(&self, ifindex: u32) -> impl Iterator<Item = &Address> {
         let all = self.slots.get(&Owner::Static).into_iter().flat_map(|it| &it.objects.addresses);
         all.filter(move |it| it.device().and_then(|name| self.index_of(name)) == Some(ifindex))
             .map(|it| &it.kernel)
     }
 
-    fn is_listed(&self, address: &netlink::Address) -> bool {
+    fn is_listed(&self, address: &Address) -> bool {
         self.statics_of(address.ifindex).any(|it| it.ip == address.ip)
     }
 
     /// Whether its interface has no address that could replace it. Virtual ones cannot, because they move. If there are
     /// only virtual ones, the first IPv4 address counts.
-    fn is_only(&self, address: &netlink::Address) -> bool {
+    fn is_only(&self, address: &Address) -> bool {
         // An owner's address is its real one in that subnet. `rp_filter` drops adverts from another subnet, so it would
         // remain a second MASTER.
         let owners = self.slots.values().filter(|it| it.objects.is_owner);
         let is_owned = address.ip.is_ipv4()
             && owners.flat_map(|it| &it.objects.addresses).any(|it| it.ip() == address.ip);
-        let is_other = |it: &&netlink::Address| {
+        let is_other = |it: &&Address| {
             it.ip != address.ip
                 && can_replace(it, address)
                 && (!is_owned || Network::new(it.ip, it.prefix_len).contains(&address.ip))
         };
-        let is_permanent = |it: &netlink::Address| {
+        let is_permanent = |it: &Address| {
             let object = Object::Address(it.clone());
             !self.is_virtual(it.ip)
                 && !self.is_ours(&object)
@@ -118,16 +112,16 @@ impl KernelState {
             && !self.statics_of(address.ifindex).any(|it| is_other(&it))
     }
 
-    /// Whether a new address arrives where the machine has had nothing but a virtual address so far.
-    pub(super) fn replaces_virtual(&self, new: &netlink::Address) -> bool {
+    /// Whether a new address is added to an interface that so far had only a virtual address.
+    pub(super) fn replaces_virtual(&self, new: &Address) -> bool {
         let first = || self.addresses.of(new.ifindex).find(|it| can_replace(new, it));
         !self.virtuals.is_empty()
             && !self.is_virtual(new.ip)
             && first().is_some_and(|it| self.is_virtual(it.ip) && !it.is_ours() && self.is_only(it))
     }
 
-    /// Takes over the virtual addresses that others have set and that are not the machine's own: they are removed now, or
-    /// when their router leaves MASTER.
+    /// Takes over the virtual addresses that others have set and that are not the machine's own: they are removed now,
+    /// or when their router leaves MASTER.
     pub(crate) fn claim_virtual_addresses(&mut self) {
         let (mut idle, mut held) = (Vec::new(), Vec::new());
         for (&owner, slot) in self.slots.iter().filter(|(it, _)| matches!(it, Owner::Router(_))) {
@@ -164,7 +158,7 @@ impl KernelState {
         }
         let slot = self.slots.get(&owner).filter(|it| !it.held);
         let Some(objects) = slot.map(|slot| &slot.objects) else { return Vec::new() };
-        let is_stray = |existing: &netlink::Address| {
+        let is_stray = |existing: &Address| {
             !existing.is_ours()
                 && !self.held.contains_key(&Key::of_address(existing))
                 && !self.belongs_to_host(existing, objects)
@@ -183,14 +177,14 @@ impl KernelState {
         found
     }
 
-    fn is_first(&self, address: &netlink::Address) -> bool {
+    fn is_first(&self, address: &Address) -> bool {
         let first = self.addresses.of(address.ifindex).find(|it| can_replace(it, address));
         address.ip.is_ipv4() && first.is_some_and(|it| it.ip == address.ip)
     }
 
     /// Whether a virtual address is the machine's own, and may be the source of adverts: the first IPv4 address of an
     /// interface, if we have not added it and it is the only or a static one.
-    fn is_host_address(&self, address: &netlink::Address) -> bool {
+    fn is_host_address(&self, address: &Address) -> bool {
         self.is_first(address)
             && !self.is_ours(&Object::Address(address.clone()))
             && (self.is_listed(address) || self.is_only(address))
@@ -229,7 +223,7 @@ impl KernelState {
     }
 
     /// Whether the event of an address is about one that we have added or removed.
-    pub(crate) fn is_our_change(&self, address: &netlink::Address) -> bool {
+    pub(crate) fn is_our_change(&self, address: &Address) -> bool {
         address.is_ours()
             || self.own_removals.contains_key(&Key::of_address(address))
             || self.is_ours(&Object::Address(address.clone()))
@@ -237,14 +231,14 @@ impl KernelState {
 
     /// An object of ours was removed.
     pub(super) fn disown(&mut self, object: &Object) {
-        if let Some(inherited) = self.inherited.as_mut().filter(|it| !it.is_empty()) {
-            self.unmarked_changed |= inherited.remove(&object.name());
+        if !self.inherited.is_empty() {
+            self.unmarked_changed |= self.inherited.remove(&object.name());
         }
         self.unmarked_changed |= !self.is_marked(object);
     }
 
     /// An address was added or changed by any program.
-    pub(super) fn mark_seen(&mut self, address: &netlink::Address) {
+    pub(super) fn mark_seen(&mut self, address: &Address) {
         if address.is_ours() {
             return;
         }
@@ -264,7 +258,7 @@ impl KernelState {
 }
 
 /// Whether the machine can use `other` in place of `address`: it has the same family, and reaches as far.
-fn can_replace(other: &netlink::Address, address: &netlink::Address) -> bool {
+fn can_replace(other: &Address, address: &Address) -> bool {
     match address.ip {
         IpAddr::V4(_) => other.ip.is_ipv4() && other.scope <= address.scope,
         IpAddr::V6(_) => {
@@ -273,21 +267,12 @@ fn can_replace(other: &netlink::Address, address: &netlink::Address) -> bool {
     }
 }
 
-/// Whether it is a route or rule with a number that network managers and routing daemons (Babel, FRR) do not use. One with
-/// `static` or `boot` may be the machine's.
+/// Whether it is a route or rule with a number that network managers and routing daemons (Babel, FRR) do not use. One
+/// with `static` or `boot` may be the machine's.
 fn has_private_protocol(object: &Object) -> bool {
-    let protocol = match object {
-        Object::Address(_) => return false,
-        Object::Route(route) => route.protocol,
-        Object::Rule(rule) => rule.protocol,
-    };
-    !matches!(protocol, 0..=18 | 42 | 186..=198)
+    object.protocol().is_some_and(|it| !matches!(it, 0..=18 | 42 | 186..=198))
 }
 
 pub(super) fn has_our_protocol(object: &Object) -> bool {
-    match object {
-        Object::Address(_) => false,
-        Object::Route(route) => route.protocol == ROUTE_PROTO,
-        Object::Rule(rule) => rule.protocol == ROUTE_PROTO,
-    }
+    object.protocol() == Some(ROUTE_PROTO)
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use netlink::{Network, NextHop};
+use netlink::{Address, Network, NextHop};
 use vrrp::Time;
 
 use super::addresses::Addresses;
@@ -15,12 +15,10 @@ use super::object::{Key, Object, is_exact_route, is_exact_rule, same_route};
 use super::ownership::has_our_protocol;
 use super::{KernelNotice, KernelState, Owner};
 
-/// Maximum burst of repairs per object.
 const BURST: u32 = 10;
 /// Time after which one more repair is allowed.
 const REFILL: Duration = Duration::from_secs(10);
-/// Delay of a repair when the burst is used up, so that a conflict with another program does not
-/// cause high load.
+/// Delay of a repair when the burst is used up, so that a conflict with another program does not cause high load.
 const REPAIR_DELAY: Duration = Duration::from_secs(1);
 /// `ip address flush` loops until no address is left. A second removal by the same program within this time is a flush.
 const FLUSH_ROUND: Duration = Duration::from_millis(20);
@@ -91,12 +89,7 @@ impl Budget {
 
 impl KernelState {
     /// An address was removed, `by` this netlink port; restores it if we hold it.
-    pub(crate) fn address_removed(
-        &mut self,
-        address: &netlink::Address,
-        by: Option<u32>,
-        now: Time,
-    ) {
+    pub(crate) fn address_removed(&mut self, address: &Address, by: Option<u32>, now: Time) {
         // If it was added again since, this event is outdated.
         let key = Key::of_address(address);
         if !self.was_expected(key, now) {
@@ -112,7 +105,7 @@ impl KernelState {
 
     /// An interface has an IPv6 address only once, whatever its prefix. So a removed one may have shadowed one of ours
     /// with another prefix, which the kernel refused as existing.
-    fn restore_shadowed(&mut self, gone: &netlink::Address, now: Time) {
+    fn restore_shadowed(&mut self, gone: &Address, now: Time) {
         let lengths = (0..=128_u8).filter(|length| *length != gone.prefix_len);
         let keys = lengths.map(|length| Key::Address(gone.ifindex, gone.ip, length));
         let mut positions: Vec<(Owner, usize)> =
@@ -151,14 +144,10 @@ impl KernelState {
         self.retry_now = true;
         let key = Key::of_route(route);
         if !self.was_expected(key, now) {
-            self.removed(
-                key,
-                by,
-                now,
-                |object| matches!(object, Object::Route(ours) if is_exact_route(ours, route)),
-            );
-            // The kernel reports no removal when a route is replaced: the removed route may have
-            // replaced ours.
+            let is_ours =
+                |it: &Object| matches!(it, Object::Route(it) if is_exact_route(it, route));
+            self.removed(key, by, now, is_ours);
+            // The kernel reports no removal when a route is replaced: the removed route may have replaced ours.
             self.request_others_again(key, now);
         }
     }
@@ -167,12 +156,8 @@ impl KernelState {
     pub(crate) fn rule_removed(&mut self, rule: &netlink::Rule, by: Option<u32>, now: Time) {
         let key = Key::of_rule(rule);
         if !self.was_expected(key, now) {
-            self.removed(
-                key,
-                by,
-                now,
-                |object| matches!(object, Object::Rule(ours) if is_exact_rule(ours, rule)),
-            );
+            let is_ours = |it: &Object| matches!(it, Object::Rule(it) if is_exact_rule(it, rule));
+            self.removed(key, by, now, is_ours);
             // Another program's removal may have been mistaken for our own.
             self.request_others_again(key, now);
         }
@@ -204,10 +189,10 @@ impl KernelState {
     fn removed(&mut self, key: Key, by: Option<u32>, now: Time, matches: impl Fn(&Object) -> bool) {
         let positions = self.held.get(&key).cloned().unwrap_or_default();
         for (owner, index) in positions {
-            let Some(entry) = self.entry_mut(owner, index).filter(|entry| entry.set) else {
+            let Some(entry) = self.entry_mut(owner, index).filter(|it| it.set) else {
                 continue;
             };
-            let Some(object) = entry.object.clone().filter(|object| matches(object)) else {
+            let Some(object) = entry.object.clone().filter(&matches) else {
                 continue;
             };
             entry.set = false;
@@ -257,11 +242,10 @@ impl KernelState {
         })
     }
 
-    /// Whether it is the machine's own IPv4 address, and its link is off.
+    /// Whether it is the machine's own IPv4 address, and its link is down.
     fn waits_for_ifup(&self, owner: Owner, index: usize) -> bool {
-        let entry = self.slots.get(&owner).and_then(|slot| slot.entries.get(index));
-        let object = entry.filter(|it| it.blocks_ifup()).and_then(|it| it.object.as_ref());
-        object.is_some_and(|object| !self.is_link_up(object))
+        let entry = self.entry(owner, index).filter(|it| it.blocks_ifup());
+        entry.and_then(|it| it.object.as_ref()).is_some_and(|object| !self.is_link_up(object))
     }
 
     // ---- routes that the kernel removes silently --------------------------------------------
@@ -346,7 +330,7 @@ impl KernelState {
             }
         };
         let lost_ipv6 = disrupted.iter().any(|it| matches!(it, Disrupted::Source(IpAddr::V6(_))));
-        let (mut uncertain, mut moves) = (Vec::new(), HashMap::new());
+        let (mut uncertain, mut moves, kernel) = (Vec::new(), HashMap::new(), &mut *self.kernel);
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
             let addresses = slot.objects.addresses.len();
             for (index, entry) in slot.entries.iter_mut().enumerate().skip(addresses) {
@@ -355,12 +339,7 @@ impl KernelState {
                 }
                 let may_be_stranded = lost_ipv6 && entry.may_stay_on_vmac(&self.links)
                     || disrupted.contains(&Disrupted::Subnets)
-                        && entry.follow_subnet(
-                            &mut *self.kernel,
-                            &self.links,
-                            &self.addresses,
-                            &mut moves,
-                        );
+                        && entry.follow_subnet(kernel, &self.links, &self.addresses, &mut moves);
                 if entry.set && (may_be_stranded || entry.object.as_ref().is_some_and(may_be_gone))
                 {
                     uncertain.push((owner, index));
@@ -418,8 +397,7 @@ impl KernelState {
         self.request_again(positions, now);
     }
 
-    /// Requests objects again that may be missing. If they exist, the kernel refuses this without
-    /// harm.
+    /// Requests objects again that may be missing. If they exist, the kernel refuses this without harm.
     fn request_again(&mut self, uncertain: Vec<(Owner, usize)>, now: Time) {
         for (owner, index) in uncertain {
             let Some(entry) = self.entry_mut(owner, index) else { continue };
@@ -442,9 +420,9 @@ impl KernelState {
         }
         let hops_may_differ = std::mem::take(&mut self.hops_changed) || !self.disrupted.is_empty();
         if std::mem::take(&mut self.renamed) {
-            self.look_up_interfaces(|_| true);
+            self.resolve_held(|_| true);
         } else if hops_may_differ {
-            self.look_up_interfaces(|it| it.routes.iter().any(|route| route.hops.len() > 1));
+            self.resolve_held(|it| it.routes.iter().any(|route| route.hops.len() > 1));
         }
         if !self.disrupted.is_empty() {
             self.restore_dropped_routes(now);
@@ -454,7 +432,6 @@ impl KernelState {
         }
     }
 
-    /// When the next retry is due.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.goals.poll_timeout()
     }

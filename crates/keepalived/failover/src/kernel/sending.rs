@@ -6,6 +6,7 @@ use netlink::{KernelError, LinkFlags, NextHop, Request};
 use sorting::Arrange as _;
 use vrrp::Time;
 
+use super::desired::Entry;
 use super::goals::Goal;
 use super::hops::Hops;
 use super::object::{Key, Object};
@@ -17,7 +18,6 @@ const BATCH: usize = 512;
 /// An IPv6 address counts as this many requests: the kernel takes up to half a millisecond for one.
 const IPV6_ADDRESS: usize = 16;
 
-/// A queued request.
 #[derive(Debug)]
 pub(super) struct Job {
     request: Request,
@@ -47,7 +47,6 @@ impl Job {
     }
 }
 
-/// An object that must be removed.
 #[derive(Debug)]
 pub(super) struct Removal {
     pub(super) owner: Owner,
@@ -62,11 +61,7 @@ impl KernelState {
     pub(super) fn queue_add(&mut self, owner: Owner, index: usize) -> bool {
         let Some(slot) = self.slots.get(&owner).filter(|slot| slot.held) else { return false };
         let entry = slot.entries.get(index).filter(|entry| entry.is_missing());
-        let Some((entry, object)) =
-            entry.and_then(|entry| entry.object.as_ref().map(|f| (entry, f)))
-        else {
-            return false;
-        };
+        let Some(entry @ Entry { object: Some(object), .. }) = entry else { return false };
         if entry.is_queued {
             return true;
         }
@@ -87,7 +82,6 @@ impl KernelState {
         true
     }
 
-    /// Queues a removal.
     pub(super) fn remove(&mut self, owner: Owner, text: String, object: Object) {
         self.note_leaving(&object);
         self.last_removal += 1;
@@ -141,7 +135,7 @@ impl KernelState {
         !self.queue.is_empty()
     }
 
-    /// Whether so many wait that the next batch may take some hundredths of a second.
+    /// Whether the next batch may take tens of milliseconds.
     pub(crate) fn has_long_work(&self) -> bool {
         self.queue.iter().take(BATCH).map(Job::cost).sum::<usize>() > BATCH / 2
     }
@@ -150,8 +144,8 @@ impl KernelState {
     pub(crate) fn flush(&mut self, now: Time) {
         self.catch_up(now);
         if std::mem::take(&mut self.redefined) {
-            // An object may have gone to another owner in another form. The kernel would take the new form for
-            // the old one, and remove it.
+            // An object may have moved to another owner with other attributes. If it were added first, the removal of
+            // the old one would remove it.
             self.queue.make_contiguous().arrange_by_key(Job::replaces_older);
         }
         let mut cost = 0;
@@ -165,21 +159,21 @@ impl KernelState {
         }
         let (requests, goals): (Vec<Request>, Vec<Goal>) =
             self.queue.drain(..count).map(|job| (job.request, job.goal)).unzip();
-        // `overtaken` comes before the batch.
+        // `take_misordered` has used these before the batch.
         self.leaving_primaries.clear();
         let results = self.kernel.apply(&requests);
         for ((result, request), goal) in results.into_iter().zip(&requests).zip(goals) {
             match goal {
                 Goal::Present(owner, index) => {
-                    self.handle_addition_result((owner, index), request, result, now)
+                    self.finish_addition((owner, index), request, result, now);
                 }
-                Goal::Absent(id) => self.handle_removal_result(id, result, now),
+                Goal::Absent(id) => self.finish_removal(id, result, now),
                 Goal::Resync | Goal::Devices | Goal::Firewall | Goal::Sockets => {}
             }
         }
     }
 
-    fn handle_addition_result(
+    fn finish_addition(
         &mut self,
         (owner, index): (Owner, usize),
         request: &Request,
@@ -195,7 +189,7 @@ impl KernelState {
             return;
         }
         let is_multipath = matches!(&object, Object::Route(route) if route.hops.len() > 1);
-        // It may take the route with fewer hops.
+        // The kernel may accept the route with fewer hops.
         let narrows = is_multipath
             && is_refused
             && self.slots.get_mut(&owner).is_some_and(|slot| {
@@ -240,7 +234,7 @@ impl KernelState {
                 if exists && former_interface.is_some() {
                     entry.chosen = vec![former_interface];
                 }
-                // The kernel has joined the new way to the former one, which would get half of the traffic.
+                // The kernel has added the new next hop to the former one, which would get half of the traffic.
                 let is_double = former_interface.is_some() && !exists;
                 if entry.last_error.take().is_some() {
                     self.notices.push(KernelNotice::Added { owner, text: text.clone() });
@@ -265,8 +259,8 @@ impl KernelState {
         }
     }
 
-    /// The kernel refuses a route with the interfaces that it had chosen: it is to choose again. `false` if the request
-    /// named no such interfaces.
+    /// The kernel has refused a route with the interfaces that it had chosen, so it must choose again. `false` if the
+    /// request named no such interfaces.
     fn retry_without_interfaces(&mut self, owner: Owner, index: usize, object: &Object) -> bool {
         let entry = self.slots.get_mut(&owner).and_then(|slot| slot.entries.get_mut(index));
         let Some(entry) = entry.filter(|entry| !entry.chosen.is_empty()) else { return false };
@@ -283,7 +277,7 @@ impl KernelState {
         self.queue_add(owner, index)
     }
 
-    fn handle_removal_result(&mut self, id: u64, result: Result<(), KernelError>, now: Time) {
+    fn finish_removal(&mut self, id: u64, result: Result<(), KernelError>, now: Time) {
         let Some(removal) = self.removals.get_mut(&id) else { return };
         match result {
             Err(error) if !error.already_gone() => {
@@ -309,8 +303,8 @@ impl KernelState {
                     }
                 }
                 self.disown(&removal.object);
-                // Owners that need it in another form (with a new label) get it now. And the kernel takes what
-                // a removal leaves unsaid for "any": it may have removed a route with another metric.
+                // Owners that need it with other attributes (a new label) get it now. Also, the kernel treats the unset
+                // fields of a removal as wildcards, so it may have removed a route with another metric.
                 self.request_others_again(removal.object.key(), now);
                 if result.is_ok() && self.may_have_copies(&removal.object) {
                     self.remove(removal.owner, removal.text, removal.object);
@@ -320,15 +314,13 @@ impl KernelState {
     }
 
     /// Whether a removal has to be repeated until nothing is found. A route that is requested again before its
-    /// interface is known is there twice if the kernel chooses another one. Not where that could take a route of the
-    /// machine, or one that is held.
+    /// interface is known exists twice if the kernel chooses another one. It is not repeated if that could remove a
+    /// route of the machine, or one that is held.
     fn may_have_copies(&self, object: &Object) -> bool {
         let Object::Route(route) = object else { return false };
         let has_gateway = |hop: &NextHop| route.hops.iter().any(|it| it.gateway == hop.gateway);
-        let mut held =
-            (self.held.get(&object.key()).into_iter().flatten()).filter_map(|(owner, index)| {
-                self.slots.get(owner)?.entries.get(*index)?.object.as_ref()
-            });
+        let holders = self.held.get(&object.key()).into_iter().flatten();
+        let mut held = holders.filter_map(|&(owner, at)| self.entry(owner, at)?.object.as_ref());
         route.hops.iter().any(|hop| hop.gateway.is_some() && hop.ifindex.is_none())
             && has_our_protocol(object)
             && !held.any(|it| matches!(it, Object::Route(it) if it.hops.iter().any(has_gateway)))

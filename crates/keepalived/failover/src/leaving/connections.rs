@@ -51,7 +51,6 @@ pub(super) struct Target {
     pub(super) leaving_routes: Vec<Network>,
 }
 
-/// The thread's state.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
     /// The addresses that the proxies treat as leaving.
@@ -60,8 +59,6 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// # Errors
-    /// The kernel cannot list TCP sockets.
     pub(super) fn survey(
         &mut self,
         targets: &HashMap<IpAddr, Target>,
@@ -182,8 +179,6 @@ pub(super) fn parse_flows(text: &str) -> impl Iterator<Item = Flow> {
     })
 }
 
-/// # Errors
-/// The kernel cannot list TCP sockets.
 pub(super) fn tcp_flows(
     selection: &Selection,
 ) -> Result<impl Iterator<Item = Flow> + use<>, KernelError> {
@@ -192,9 +187,6 @@ pub(super) fn tcp_flows(
 }
 
 /// The open connections on these addresses, for a dry run.
-///
-/// # Errors
-/// The kernel cannot list TCP sockets.
 pub(super) fn by_port(addresses: &[IpAddr]) -> Result<Vec<OpenConnections>, KernelError> {
     let selection = Selection::on(addresses.iter().copied());
     let mut counts = BTreeMap::<_, u64>::new();

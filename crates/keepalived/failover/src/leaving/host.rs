@@ -13,7 +13,7 @@ use vrrp::{Engine, RouterId};
 
 use super::connections::{Site, Target};
 use super::forwarding::Path;
-use crate::kernel::{ObjectSet, Owner};
+use crate::kernel::{ObjectSet, Owner, is_link_local};
 use crate::view::View;
 use crate::vmac::Devices;
 
@@ -64,7 +64,7 @@ impl Host for HostView<'_> {
     fn endpoints(&self, router: RouterId) -> Result<Vec<Endpoint>, String> {
         let mut leaving: HashSet<_> = self.leaving_addresses(router).into_iter().collect();
         // Sockets on a link-local address are bound to its interface.
-        leaving.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+        leaving.retain(|ip| !is_link_local(ip));
         let objects = self.objects(router);
         let is_blocked = objects.is_some_and(|it| it.is_blocked);
         let has_rules = objects.is_some_and(|it| !it.rules.is_empty());
@@ -102,18 +102,12 @@ impl HostView<'_> {
     /// The networks around these virtual IPs, which may have left already.
     pub(super) fn site(&self, addresses: impl Iterator<Item = IpAddr>) -> Site {
         let configured = self.configured();
-        let mut own_by_link = HashMap::new();
-        for link in self.view.kernel.links() {
-            let own = self
-                .view
-                .kernel
-                .addresses_of(&link.name)
-                .filter(|it| !self.view.kernel.is_virtual(it.ip));
-            own_by_link.insert(
-                link.index,
-                Vec::from_iter(own.map(|it| Network::new(it.ip, it.prefix_len))),
-            );
-        }
+        let kernel = self.view.kernel;
+        let subnets = |link: &Link| {
+            let own = kernel.addresses_of(&link.name).filter(|it| !kernel.is_virtual(it.ip));
+            (link.index, Vec::from_iter(own.map(|it| Network::new(it.ip, it.prefix_len))))
+        };
+        let own_by_link: HashMap<_, _> = kernel.links().map(subnets).collect();
         let link_of = |ip| {
             let address = configured.get(&ip);
             let index = address.and_then(|it| self.view.kernel.index_of(it.device()?));

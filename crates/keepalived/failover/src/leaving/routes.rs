@@ -2,8 +2,8 @@
 //!
 //! Each gets a `local` route instead of an address. So `ip address`, scripts and routing daemons see it leave as
 //! always, and no neighbour solicitation is answered. An [`ArpGuard`] does the same for ARP, and a [`Detour`] sends
-//! this machine's own new traffic to the new master. The routes are on a TUN device, so they disappear with the process,
-//! as the tables do.
+//! this machine's own new traffic to the new master. The routes are on a TUN device, so they disappear with the
+//! process, as the tables do.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -43,10 +43,8 @@ pub(crate) struct DrainRoutes {
 }
 
 impl DrainRoutes {
-    /// `resumed`: the addresses that an earlier process was draining. Connections to their new master continue.
-    ///
-    /// # Errors
-    /// The feature that this machine lacks.
+    /// `resumed`: the addresses that an earlier process was draining. Connections to their new master continue. An
+    /// error names the feature that this machine lacks.
     pub(super) fn create(resumed: &HashSet<IpAddr>) -> Result<Self, String> {
         let pid = std::process::id();
         // A ruleset that was saved with this table cannot be loaded while one of the same name exists.

@@ -20,10 +20,7 @@ impl<State: Default + 'static, Report: Send + 'static> Thread<State, Report> {
         Self { name, waker, running: None }
     }
 
-    /// Queues a job.
-    ///
-    /// # Errors
-    /// Why the thread cannot be started. The job is dropped.
+    /// Queues a job. If the thread cannot be started, drops the job and returns the reason.
     pub(super) fn run(
         &mut self,
         job: impl FnOnce(&mut State) -> Option<Report> + Send + 'static,
@@ -47,6 +44,14 @@ impl<State: Default + 'static, Report: Send + 'static> Thread<State, Report> {
             }
         };
         jobs.send(Box::new(job)).map_err(|_| "its thread has ended".to_owned())
+    }
+
+    /// Queues a job that has no report. Without a thread, it is dropped.
+    pub(super) fn run_detached(&mut self, job: impl FnOnce(&mut State) + Send + 'static) {
+        let _ = self.run(|state| {
+            job(state);
+            None
+        });
     }
 
     pub(super) fn next_report(&self) -> Option<Report> {

@@ -7,18 +7,16 @@ use std::time::Duration;
 
 use keepalived_conf::model::Address;
 use role::Frame;
-use vrrp::{NotifyKind, Now, RouterId, Time};
+use vrrp::{NotifyKind, RouterId, Time};
 
 use super::{Notifications, of_group, of_instance};
 use crate::kernel::Owner;
-use crate::plan::Machine as _;
 use crate::view::View;
 
 /// A network manager is assumed to have finished this long after it removed an address.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 impl Notifications {
-    /// Records addresses that were removed.
     pub(crate) fn add_lost(&mut self, addresses: Vec<(Owner, IpAddr)>, now: Time) {
         for (owner, ip) in addresses {
             if let Owner::Router(router) = owner {
@@ -87,14 +85,8 @@ impl Notifications {
     }
 
     /// Queues MASTER for these routers and their sync groups.
-    pub(crate) fn repeat_master(
-        &self,
-        routers: &[RouterId],
-        view: View<'_>,
-        frame: &mut Frame,
-        now: Now,
-    ) {
-        let mut masters = view.engine.snapshot(now).routers;
+    pub(crate) fn repeat_master(&self, routers: &[RouterId], view: View<'_>, frame: &mut Frame) {
+        let mut masters = view.engine.snapshot(view.now()).routers;
         masters.retain(|it| routers.contains(&it.id));
         let groups: BTreeSet<_> = masters.iter().filter_map(|it| it.group.as_deref()).collect();
         let instances = masters.iter().map(|it| of_instance(it, NotifyKind::Master));

@@ -37,7 +37,6 @@ impl Alerts {
         self
     }
 
-    /// Whether any instance or group has alerts.
     pub(super) fn any(&self) -> bool {
         !self.instances.is_empty() || !self.groups.is_empty()
     }

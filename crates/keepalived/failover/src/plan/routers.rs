@@ -7,7 +7,6 @@ use vrrp::{Engine, RouterId};
 /// Maps between router ids and indexes in the plan.
 #[derive(Debug)]
 pub(crate) struct Routers {
-    /// In the plan's order.
     ids: Vec<RouterId>,
     indexes: HashMap<RouterId, usize>,
 }

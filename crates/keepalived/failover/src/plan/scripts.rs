@@ -60,8 +60,7 @@ impl Scripts {
     }
 }
 
-/// The worker's settings. Trackers that nothing uses are left out: each would cost a process per
-/// second.
+/// The worker's settings. Trackers that nothing uses are left out: each would cost a process per second.
 pub(crate) fn worker_config(
     model: &Model,
     resolver: &Resolver<'_>,

@@ -9,72 +9,18 @@ use vrrp::Family;
 
 use crate::kernel::KernelState;
 
-/// The information about the machine that the plan needs.
-pub(crate) trait Machine {
-    /// MTU of an interface, if it exists.
-    fn mtu(&self, interface: &str) -> Option<u32>;
-    /// The source address that an interface provides, if any.
-    fn source(&self, interface: &str, family: Family) -> Option<IpAddr>;
-    /// Whether an interface exists, is up and has a carrier.
-    fn is_running(&self, interface: &str) -> bool;
-    /// The MAC of an interface, if it exists and has one.
-    fn mac(&self, interface: &str) -> Option<[u8; 6]>;
-    /// The routing table of a VRF, if this is one.
-    fn vrf_table(&self, interface: &str) -> Option<u32>;
-    /// Whether the machine has a configured source address.
-    fn has_address(&self, address: IpAddr) -> bool;
-    /// Whether a virtual address existed before a router held it, or is also a static one.
-    fn counts_as_own(&self, address: IpAddr) -> bool;
-    /// Whether the machine accepts packets for an address that arrive on `interface`.
-    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool;
-}
-
-impl Machine for KernelState {
-    fn mtu(&self, interface: &str) -> Option<u32> {
-        self.link(interface).map(|link| link.mtu)
-    }
-
-    fn source(&self, interface: &str, family: Family) -> Option<IpAddr> {
-        self.source_address(interface, family)
-    }
-
-    fn is_running(&self, interface: &str) -> bool {
-        self.link(interface).is_some_and(Link::is_running)
-    }
-
-    fn mac(&self, interface: &str) -> Option<[u8; 6]> {
-        self.link(interface)?.hw_address.as_slice().try_into().ok()
-    }
-
-    fn vrf_table(&self, interface: &str) -> Option<u32> {
-        self.link(interface)?.vrf_table()
-    }
-
-    fn has_address(&self, address: IpAddr) -> bool {
-        self.has_address(address)
-    }
-
-    fn counts_as_own(&self, address: IpAddr) -> bool {
-        self.counts_as_own(address)
-    }
-
-    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool {
-        self.receives_at(address, interface)
-    }
-}
-
 /// An error message if the MTU of an instance's interface is too small for IPv6. A VMAC on it has no IPv6 either.
-pub(crate) fn mtu_error(instance: &Instance, machine: &dyn Machine) -> Option<String> {
+pub(crate) fn mtu_error(instance: &Instance, kernel: &KernelState) -> Option<String> {
     let name = instance.interface.as_deref().filter(|_| instance.family == Family::V6)?;
-    let is_small = machine.mtu(name)? < Link::IPV6_MTU;
+    let is_small = kernel.link(name)?.mtu < Link::IPV6_MTU;
     is_small.then(|| format!("{name} has no IPv6: its MTU is below {}", Link::IPV6_MTU))
 }
 
 /// The source address for an instance's adverts, if it exists.
-pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
+pub(crate) fn source(instance: &Instance, kernel: &KernelState) -> Option<IpAddr> {
     // A configured or derived address would hide that there is no IPv6: the router would stay MASTER without its
     // addresses, and keep its sync group here.
-    if mtu_error(instance, machine).is_some() {
+    if mtu_error(instance, kernel).is_some() {
         return None;
     }
     // An ipvlan with its own address uses it as source.
@@ -92,37 +38,38 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
             // Network managers remove the addresses of a dead link, and `dont_track_primary` means to continue then: a
             // direct cable is dead because the peer is.
             let is_cut_off = instance.dont_track_primary
-                && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
+                && instance.interface.as_deref().is_some_and(|name| !kernel.is_running(name));
             let must_receive = is_unicast && !is_cut_off && !instance.brings(address);
             if must_receive {
                 let interface = instance.interface.as_deref().or(instance.vrf.as_deref());
-                return machine.receives_at(address, interface).then_some(address);
+                return kernel.receives_at(address, interface).then_some(address);
             }
-            (!instance.track_source || machine.has_address(address)).then_some(address)
+            (!instance.track_source || kernel.has_address(address)).then_some(address)
         }
         None => {
             let interface = instance.interface.as_deref();
-            let own = interface.and_then(|name| machine.source(name, instance.family));
+            let own = interface.and_then(|name| kernel.source_address(name, instance.family));
             // An owner's virtual address may be the interface's only one, and is restored. But priority 255 is often
             // used for a floating address, and such a machine has lost its routes along with its own address.
             let owned = || {
                 let first = instance.vips.iter().map(Address::ip).find(IpAddr::is_ipv4);
                 let is_owner = instance.is_owner() && instance.family == Family::V4;
-                first.filter(|&ip| is_owner && machine.counts_as_own(ip))
+                first.filter(|&ip| is_owner && kernel.counts_as_own(ip))
             };
-            own.or_else(owned).or_else(|| link_local_of_mac(instance, machine))
+            own.or_else(owned).or_else(|| link_local_of_mac(instance, kernel))
         }
     }
 }
 
 /// As in Keepalived 2.3, a VMAC can send IPv6 even if its parent has none. The source is the link-local address that
 /// RFC 4291 (appendix A) derives from the parent's MAC.
-fn link_local_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
+fn link_local_of_mac(instance: &Instance, kernel: &KernelState) -> Option<IpAddr> {
     let is_vmac = matches!(instance.own_device, Some(OwnDevice::Vmac { .. }));
     if !is_vmac || instance.vmac_xmit_base || instance.family != Family::V6 {
         return None;
     }
-    let mac = machine.mac(instance.interface.as_deref()?)?;
+    let mac = kernel.link(instance.interface.as_deref()?)?.hw_address.as_slice();
+    let mac: [u8; 6] = mac.try_into().ok()?;
     let mut octets = [0; 16];
     octets[..2].copy_from_slice(&[0xfe, 0x80]);
     octets[8..].copy_from_slice(&[mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]]);

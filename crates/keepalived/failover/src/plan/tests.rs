@@ -4,48 +4,28 @@ use std::path::PathBuf;
 
 use notify::security::{Metadata, UserEntry};
 
-use vrrp::{Family, Secret, Transport, Version};
+use vrrp::{Secret, Transport, Version};
 
 use super::*;
+use crate::kernel::Owner;
 
-/// A machine with one interface.
-struct FakeMachine {
-    sources: Vec<(&'static str, IpAddr)>,
+/// A machine with `eth0`, which has an MTU of 9000, one address of each family, and the static 203.0.113.1.
+fn machine() -> KernelState {
+    let mut kernel = KernelState::new(Box::new(netlink::FakeKernel::with_links(1))).unwrap();
+    kernel.link_changed(netlink::Link { mtu: 9000, ..kernel.link("eth0").unwrap().clone() });
+    for (ip, prefix) in [("198.51.100.1", 24), ("fe80::1", 64)] {
+        let address = netlink::Address::new(1, ip.parse().unwrap(), prefix);
+        kernel.address_added(address, vrrp::Time::ZERO);
+    }
+    let statics = model_of("static_ipaddress {\n 203.0.113.1/24 dev eth0\n}\n");
+    kernel.define(Owner::Static, ObjectSet::statics(&statics));
+    kernel.hold(Owner::Static);
+    kernel
 }
 
-impl Machine for FakeMachine {
-    fn mtu(&self, interface: &str) -> Option<u32> {
-        (interface == "eth0").then_some(9000)
-    }
-
-    fn is_running(&self, interface: &str) -> bool {
-        interface == "eth0"
-    }
-
-    fn mac(&self, _: &str) -> Option<[u8; 6]> {
-        None
-    }
-
-    fn vrf_table(&self, _: &str) -> Option<u32> {
-        None
-    }
-
-    fn source(&self, interface: &str, family: Family) -> Option<IpAddr> {
-        let of = |(name, ip): &&(&str, IpAddr)| *name == interface && Family::of(ip) == family;
-        self.sources.iter().find(of).map(|(_, ip)| *ip)
-    }
-
-    fn counts_as_own(&self, address: IpAddr) -> bool {
-        address == IpAddr::from([203, 0, 113, 1])
-    }
-
-    fn receives_at(&self, address: IpAddr, _: Option<&str>) -> bool {
-        self.has_address(address)
-    }
-
-    fn has_address(&self, address: IpAddr) -> bool {
-        self.sources.iter().any(|(_, ip)| *ip == address)
-    }
+fn model_of(text: &str) -> Model {
+    let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
+    keepalived_conf::lower::lower(&loaded.tree, &keepalived_conf::lower::BuiltinNames).model
 }
 
 struct NoFiles;
@@ -72,17 +52,9 @@ impl notify::security::FileSystem for NoFiles {
 }
 
 fn plan_of(text: &str) -> (Model, Plan) {
-    let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
-    let model =
-        keepalived_conf::lower::lower(&loaded.tree, &keepalived_conf::lower::BuiltinNames).model;
-    let machine = FakeMachine {
-        sources: vec![
-            ("eth0", "198.51.100.1".parse().unwrap()),
-            ("eth0", "fe80::1".parse().unwrap()),
-        ],
-    };
+    let model = model_of(text);
     let resolver = Resolver::new(&model, &NoFiles);
-    let plan = plan(&model, &mut Ids::default(), &machine, &resolver);
+    let plan = plan(&model, &mut Ids::default(), &machine(), &resolver);
     (model, plan)
 }
 
@@ -336,9 +308,7 @@ fn a_unicast_source_counts_when_duplicate_address_detection_has_succeeded() {
     let text =
         "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n unicast_src_ip 2001:db8::1
  unicast_peer {\n 2001:db8::2\n }\n virtual_ipaddress {\n 2001:db8::100/64\n }\n}\n";
-    let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
-    let model =
-        keepalived_conf::lower::lower(&loaded.tree, &keepalived_conf::lower::BuiltinNames).model;
+    let model = model_of(text);
     let ip: IpAddr = "2001:db8::1".parse().unwrap();
     for (flags, expected) in [
         (AddressFlags::TENTATIVE, None),
@@ -350,7 +320,7 @@ fn a_unicast_source_counts_when_duplicate_address_detection_has_succeeded() {
         let address = netlink::Address { flags, ..netlink::Address::new(1, ip, 64) };
         let request = Request::AddAddress { address, mode: AddMode::Exclusive };
         assert_eq!(kernel.apply(&[request]), [Ok(())]);
-        let machine = crate::kernel::KernelState::new(Box::new(kernel)).unwrap();
+        let machine = KernelState::new(Box::new(kernel)).unwrap();
         assert_eq!(source(&model.vrrp[0], &machine), expected, "{flags:?}");
         let is_awaited = expected.is_none() && machine.is_verifying(ip);
         assert_eq!(is_awaited, flags == AddressFlags::TENTATIVE, "{flags:?}");

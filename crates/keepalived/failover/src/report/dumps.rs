@@ -12,7 +12,6 @@ use vrrp::{TrackKind, TrackerState};
 
 use crate::tracking::Trackers;
 
-/// Writes one of the files.
 pub(crate) fn write_dump(
     what: Dump,
     snapshot: &Snapshot,

@@ -54,7 +54,6 @@ fn is_fault_by_planned_stop(event: &Event, engine: &Engine, trackers: &Trackers)
     }
 }
 
-/// The record of an engine event.
 fn of_event(event: &Event) -> Record {
     let (from, to) = match &event.kind {
         EventKind::Transition { from, to, .. } => (Some(*from), Some(*to)),

@@ -8,7 +8,7 @@ use control::supervisor::{Dump, IPVS};
 use handover::Input;
 use notify::event::Report;
 use role::{ClientRequest, RoleCommand, timestamp};
-use vrrp::{Announced, Changes, RouterId, Source, State, TrackKind, TrackerState};
+use vrrp::{Announced, Changes, State, TrackKind, TrackerState};
 
 use super::Role;
 use crate::bfd::SessionReport;
@@ -217,12 +217,8 @@ impl Role {
                 role.add_to_batch(|changes| changes.trackers.extend([(id, state)]));
             }
             for (name, reason) in role.plan.unrunnable.clone() {
-                role.observe(Observation::new(
-                    TrackKind::Script,
-                    &name,
-                    TrackerState::Absent,
-                    reason.to_owned(),
-                ));
+                let (state, detail) = (TrackerState::Absent, reason.to_owned());
+                role.observe(Observation::new(TrackKind::Script, &name, state, detail));
             }
         });
     }
@@ -271,11 +267,12 @@ impl Role {
     }
 
     pub(super) fn update_sources(&mut self) {
-        let sources = self.sources.update(view!(self), &self.devices, &self.receivers);
-        self.report_sources(sources);
+        self.report_sources(true);
     }
 
-    pub(super) fn report_sources(&mut self, sources: Vec<(RouterId, Source)>) {
+    pub(super) fn report_sources(&mut self, allows_grace: bool) {
+        let sources =
+            self.sources.update(allows_grace, view!(self), &self.devices, &self.receivers);
         self.add_to_batch(|changes| changes.sources.extend(sources));
     }
 
@@ -321,15 +318,9 @@ impl Role {
                 self.save_anycast();
             }
             RouterRequest::Handover { instance, deadline } => {
-                let (view, is_stopping) = (view!(self), self.frame.is_stopping());
-                let router = view.requested_router(&instance)?;
-                reply = self.leaving.accept_handover(
-                    router,
-                    (client, &instance),
-                    deadline.is_some(),
-                    is_stopping,
-                    view,
-                )?;
+                let router = view!(self).requested_router(&instance)?;
+                let client = (client.clone(), instance);
+                reply = self.leaving.accept(router, client, deadline, view!(self), &self.frame)?;
                 self.feed_handover([Input::Handover { router, deadline }]);
             }
             RouterRequest::PreviewHandover { instance, deadline } => {

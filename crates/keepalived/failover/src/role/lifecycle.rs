@@ -19,7 +19,6 @@ use sys::event_loop::{EventLoop, Interest};
 use vrrp::{Engine, EventKind, Input, Notify, NotifyKind, Output, State};
 
 use super::{CHANNEL, MONITOR, Role, SIGNALS, Timers};
-use crate::adverts::Receivers;
 use crate::anycast::{self, Anycast};
 use crate::bfd::Bfd;
 use crate::diagnosis::Duplicates;
@@ -94,10 +93,8 @@ impl Role {
             Netlink::with(receive_buffer(&buffers.vrrp_command)).map_err(failed("netlink"))?;
         let mut kernel = KernelState::new(Box::new(netlink)).map_err(failed("netlink"))?;
         let frames = FrameSocket::open().map_err(failed("packet socket"))?;
-        if previous.exists {
-            kernel.inherit(&saved.unmarked);
-            kernel.inherit_hop_interfaces(saved.ways.clone());
-        }
+        kernel.inherit(&saved.unmarked);
+        kernel.inherit_hop_interfaces(saved.ways.clone());
         let mut devices = Devices::resume(store.devices());
         devices.prepare(&mut model, &mut kernel);
         if !frame.launch.release {
@@ -119,7 +116,7 @@ impl Role {
             routers: Routers::of(&engine),
             monitor: KernelMonitor::new(monitor, options.address_monitoring),
             firewall: Default::default(),
-            receivers: Receivers::new(),
+            receivers: Default::default(),
             senders: Default::default(),
             bfd: Bfd::new(previous.sessions, options.no_bfd),
             announcer: Announcer::new(frames),
@@ -418,10 +415,8 @@ impl Role {
     /// Moves the records of renamed routers to their new names. Returns whether there are any such routers.
     fn rename_records(&mut self, old: &Routers, old_names: &[String]) -> bool {
         let view = view!(self);
-        let pairs = old
-            .ids()
-            .zip(old_names)
-            .filter_map(|(id, name)| Some((&**name, &*view.router(id)?.name)));
+        let routers = old.ids().zip(old_names);
+        let pairs = routers.filter_map(|(id, name)| Some((&**name, &*view.router(id)?.name)));
         let renamed: Vec<_> = pairs.filter(|(old, new)| old != new).collect();
         self.frame.records.rename(renamed.iter().copied());
         !renamed.is_empty()
@@ -464,7 +459,7 @@ impl Role {
         // The wait for a successor matters more than the full reserve for the cleanup.
         self.timers.stop = self.timers.stop.map(|at| at + waited.min(CLEANUP_RESERVE / 2));
         self.timers.resign = Some(now.mono + STOP_SCRIPTS_TIMEOUT);
-        self.notifications.send_stop(view!(self), &self.leaving, &mut self.frame, now);
+        self.notifications.send_stop(view!(self), &self.leaving, &mut self.frame);
         if self.may_resign() {
             self.resign();
         }

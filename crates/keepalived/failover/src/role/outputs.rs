@@ -6,8 +6,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use control::api::Reply;
-use control::drain::exchange::{Acceptance, Message};
 use control::supervisor::FromRole;
 use handover::{Input, has_successor};
 use vrrp::{Announced, Event, EventKind, Notify, Output, RouterId, Transmit};
@@ -83,7 +81,7 @@ impl Role {
                 }
                 Output::Withdraw { router } => all.withdrawn.push(router),
                 Output::Announce { router, what, repeat } => {
-                    all.announcements.push((router, what, repeat))
+                    all.announcements.push((router, what, repeat));
                 }
                 Output::Notify(notify) => all.notifications.push(notify),
                 Output::Event(event) => all.events.push(event),
@@ -271,7 +269,7 @@ impl Role {
 
     /// Lets the core follow the engine, after the engine's outputs were executed.
     pub(super) fn advance_handover(&mut self) {
-        let awaits_proxy = self.leaving.awaits_proxy() || self.anycast.awaits_proxy();
+        let awaits_proxy = self.leaving.core().awaits_proxy() || self.anycast.awaits_proxy();
         if awaits_proxy && !self.plan.tracks_proxy() {
             // A reload has removed `track_proxy`, so no report will come.
             self.proxy_stopped();
@@ -314,21 +312,13 @@ impl Role {
         let now = self.now();
         match output {
             Output::Resign(routers) => self.leaving.resign(&routers, &mut self.engine, now),
-            Output::Cancelled(routers) => self.leaving.cancel(&routers, view!(self)),
             Output::Reclaim { router, client } => {
-                leaving::reclaim(router, client, &mut self.engine, now)
+                leaving::reclaim(router, client, &mut self.engine, now);
             }
             Output::Stop { waited } => self.continue_stop(waited),
             Output::ExtendStop { resignation, exit } => {
                 self.timers.stop = self.timers.stop.map(|at| at + resignation);
                 self.frame.send(&FromRole::StopExtended { by: exit });
-            }
-            Output::ReleaseProxy { in_vain } => self.frame.handed_over(in_vain),
-            Output::Preview { client: (client, _), preview, addresses } => {
-                self.leaving.preview(client, preview, addresses);
-            }
-            Output::Reset { router, addresses, is_followed } => {
-                self.leaving.queue_reset(router, addresses, is_followed, host!(self));
             }
             Output::Remove(router) => {
                 self.kernel.withdraw(Owner::Router(router));
@@ -346,8 +336,6 @@ impl Role {
                 }
                 self.apply_drain_routes();
             }
-            Output::Close { id, addresses } => self.leaving.queue_close(id, addresses),
-            Output::Spare { id, address } => self.leaving.spare(id, address),
             Output::Survey(scopes) => {
                 // First, because the survey reports to the proxies that those addresses stay.
                 self.start_closes();
@@ -355,25 +343,10 @@ impl Role {
                     self.handle_handover_report(failure);
                 }
             }
-            Output::Send(message) => {
-                self.leaving.send(Message { name: self.node_name(), ..message })
-            }
-            Output::Forward { message, acceptance, client } => {
-                let acceptance = Acceptance { name: self.node_name(), ..acceptance };
-                self.leaving.forward(message, acceptance, client, host!(self));
-            }
-            Output::Outdated((client, _)) => {
-                let reason = "a later message has arrived first".to_owned();
-                let _ = client.try_send(Reply::Error(reason));
-            }
-            Output::EndForwarding(sender) => self.leaving.end_forwarding(sender),
             Output::Save(drains, returning) => {
                 self.store.update(|it| (it.drains, it.departing) = (drains, returning));
             }
-            Output::Event(event) => {
-                let (kind, severity, subject) = event.class();
-                self.frame.note(severity, subject, kind, event.to_string(), None);
-            }
+            output => self.leaving.execute(output, host!(self), &mut self.frame),
         }
     }
 
@@ -387,9 +360,5 @@ impl Role {
         if let Err(reason) = self.leaving.apply_routes(&mut self.kernel) {
             self.interrupt_handover(reason);
         }
-    }
-
-    fn node_name(&self) -> String {
-        self.frame.node(self.model.global.router_id.as_deref()).router_id
     }
 }

@@ -95,7 +95,7 @@ impl Role {
         for &router in &routers {
             self.kernel.restore_untracked(Owner::Router(router), now.mono);
         }
-        self.notifications.repeat_master(&routers, view!(self), &mut self.frame, now);
+        self.notifications.repeat_master(&routers, view!(self), &mut self.frame);
         self.save_lost_addresses();
     }
 

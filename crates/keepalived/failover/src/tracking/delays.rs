@@ -1,12 +1,11 @@
-//! Tracks which interfaces are up: the kernel's state, delayed by `interface_up_down_delays`. No
-//! I/O, no clock.
+//! Tracks which interfaces are up: the kernel's state, delayed by `interface_up_down_delays`. No I/O, no clock.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use vrrp::Time;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Watched {
     /// The last reported state; `None` before the first report.
     reported: Option<bool>,
@@ -16,7 +15,6 @@ struct Watched {
     due: Option<Time>,
 }
 
-/// The watched interfaces.
 #[derive(Debug, Default)]
 pub(super) struct Interfaces {
     watched: HashMap<String, Watched>,
@@ -31,16 +29,8 @@ impl Interfaces {
         delays: HashMap<String, (Duration, Duration)>,
     ) {
         let mut old = std::mem::take(&mut self.watched);
-        self.watched = names
-            .map(|name| {
-                let state = old.remove(&name).unwrap_or(Watched {
-                    reported: None,
-                    is_up: false,
-                    due: None,
-                });
-                (name, state)
-            })
-            .collect();
+        let watch = |name| old.remove_entry(&name).unwrap_or((name, Watched::default()));
+        self.watched = names.map(watch).collect();
         self.delays = delays;
     }
 
@@ -57,37 +47,25 @@ impl Interfaces {
     pub(super) fn set(&mut self, name: &str, up: bool, now: Time) -> Option<bool> {
         let watched = self.watched.get_mut(name)?;
         watched.is_up = up;
-        let Some(reported) = watched.reported else {
-            // The first state is no change.
-            watched.reported = Some(up);
-            return Some(up);
-        };
-        if reported == up {
-            watched.due = None;
-            return None;
-        }
         let (down_delay, up_delay) = self.delays.get(name).copied().unwrap_or_default();
         let delay = if up { up_delay } else { down_delay };
-        if delay.is_zero() {
-            watched.reported = Some(up);
-            watched.due = None;
-            return Some(up);
+        // The first state is not a change, and is not delayed.
+        if watched.reported == Some(!up) && !delay.is_zero() {
+            watched.due.get_or_insert(now + delay);
+            return None;
         }
-        watched.due.get_or_insert(now + delay);
-        None
+        watched.due = None;
+        (watched.reported.replace(up) != Some(up)).then_some(up)
     }
 
-    /// Whether an interface counts as up.
     pub(super) fn is_up(&self, name: &str) -> bool {
         self.watched.get(name).and_then(|w| w.reported).unwrap_or(false)
     }
 
-    /// When the next pending change is due.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.watched.values().filter_map(|w| w.due).min()
     }
 
-    /// The pending changes that are due.
     pub(super) fn due(&mut self, now: Time) -> Vec<(String, bool)> {
         let mut out = Vec::new();
         for (name, watched) in &mut self.watched {

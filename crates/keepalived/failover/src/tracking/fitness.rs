@@ -15,7 +15,6 @@ pub(crate) struct Fitness {
     has_ipvs: Option<bool>,
     /// The worker of a tracked proxy is in a crash loop.
     proxy_crash_loop: bool,
-    /// The reasons that were logged last.
     logged: Vec<Track>,
 }
 

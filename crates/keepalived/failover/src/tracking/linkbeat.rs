@@ -37,7 +37,6 @@ struct Thread {
     reports: queue::Receiver<Changes>,
 }
 
-/// The interfaces that a configuration wants polled.
 fn polled(model: &Model) -> Polled {
     let mut polled = Polled::new();
     if model.global.linkbeat_polling {

@@ -14,7 +14,6 @@ use crate::kernel::KernelState;
 use crate::plan::Plan;
 use crate::vmac::Devices;
 
-/// The interfaces in use.
 #[derive(Debug)]
 pub(crate) struct Links {
     delays: Interfaces,
@@ -33,7 +32,6 @@ impl Links {
         links
     }
 
-    /// Sets the interfaces and their delays.
     pub(crate) fn configure(&mut self, plan: &Plan) {
         self.delays.watch(plan.interface_names().into_iter(), plan.delays.clone());
     }

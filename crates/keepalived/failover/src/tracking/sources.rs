@@ -21,30 +21,43 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// The sources of all routers. Starts or ends the grace period as needed.
+    /// The sources of all routers. If it `allows_grace`, this also starts or ends the grace period as needed.
     pub(crate) fn update(
         &mut self,
+        allows_grace: bool,
         view: View<'_>,
         devices: &Devices,
         receivers: &Receivers,
     ) -> Vec<(RouterId, Source)> {
-        let (sources, is_in_grace) = select(true, view, devices, receivers);
-        self.grace_until = is_in_grace.then(|| self.grace_until.unwrap_or(view.now().mono + GRACE));
+        let View { engine, kernel, .. } = view;
+        let (mut sources, mut has_kept) = (Vec::new(), false);
+        for (router, plan) in view.all_routers() {
+            let (instance, is_master) = (&plan.model, engine.holds(router));
+            let device = instance.own_device.as_ref().filter(|_| instance.family == Family::V6);
+            let mut obstacle =
+                plan::mtu_error(instance, kernel).or_else(|| devices.ipv6_error(device?.name()));
+            let mut address = plan::source(instance, kernel).filter(|_| obstacle.is_none());
+            // An address that has returned in time may still have to pass duplicate address detection.
+            let may_keep = !instance.track_source
+                && instance.source.is_some_and(|ip| allows_grace || kernel.is_verifying(ip));
+            if address.is_none() && may_keep && is_master {
+                address = engine.source(router);
+                has_kept |= address.is_some();
+            }
+            // A router without a socket would conclude that the master is down. A MASTER continues without one.
+            if obstacle.is_none() && !is_master {
+                let failure = |config| receivers.failure(config, plan.transmit.as_deref());
+                obstacle = engine.config(router).and_then(failure);
+            }
+            let is_kept = address.is_some() && is_master;
+            sources.push((router, obstacle.filter(|_| !is_kept).map_or(Ok(address), Err)));
+        }
+        let until = self.grace_until.unwrap_or(view.now().mono + GRACE);
+        self.grace_until = (allows_grace && has_kept).then_some(until);
         sources
     }
 
-    /// The sources of all routers, if the grace period has just ended.
-    pub(crate) fn handle_timeout(
-        &mut self,
-        view: View<'_>,
-        devices: &Devices,
-        receivers: &Receivers,
-        now: Time,
-    ) -> Option<Vec<(RouterId, Source)>> {
-        self.grace_until.take_if(|at| *at <= now)?;
-        Some(select(false, view, devices, receivers).0)
-    }
-
+    /// When to call [`Self::update`] without grace.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.grace_until
     }
@@ -53,40 +66,6 @@ impl Sources {
     pub(crate) fn is_in_grace(&self) -> bool {
         self.grace_until.is_some()
     }
-}
-
-/// The sources of all routers, and whether a MASTER has kept a missing address.
-fn select(
-    allows_grace: bool,
-    view: View<'_>,
-    devices: &Devices,
-    receivers: &Receivers,
-) -> (Vec<(RouterId, Source)>, bool) {
-    let View { engine, kernel, .. } = view;
-    let (mut sources, mut has_kept) = (Vec::new(), false);
-    for (router, plan) in view.all_routers() {
-        let (instance, is_master) = (&plan.model, engine.holds(router));
-        let device = instance.own_device.as_ref().filter(|_| instance.family == Family::V6);
-        let mut obstacle =
-            plan::mtu_error(instance, kernel).or_else(|| devices.ipv6_error(device?.name()));
-        let mut address = plan::source(instance, kernel).filter(|_| obstacle.is_none());
-        // An address that has returned in time may still have to pass duplicate address detection.
-        let may_keep = !instance.track_source
-            && instance.source.is_some_and(|ip| allows_grace || kernel.is_verifying(ip));
-        if address.is_none() && may_keep && is_master {
-            address = engine.source(router);
-            has_kept |= address.is_some();
-        }
-        // A router without a socket would conclude that the master is down. A MASTER continues without one.
-        if obstacle.is_none() && !is_master {
-            obstacle = engine
-                .config(router)
-                .and_then(|it| receivers.failure(it, plan.transmit.as_deref()));
-        }
-        let is_kept = address.is_some() && is_master;
-        sources.push((router, obstacle.filter(|_| !is_kept).map_or(Ok(address), Err)));
-    }
-    (sources, has_kept)
 }
 
 /// An owner with one address sends its adverts from the virtual IP. A node that holds this address drops them as forged

@@ -16,7 +16,6 @@ fn is_off(name: &str) -> bool {
     sys::sysctl::read(&key(name)).is_ok_and(|it| it != "0")
 }
 
-/// The parent of a managed interface.
 #[derive(Clone, Debug)]
 pub(super) struct Parent {
     name: String,

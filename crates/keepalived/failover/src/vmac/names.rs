@@ -22,8 +22,8 @@ pub fn with_kept_names(old: &Model, new: &Model) -> Model {
     model
 }
 
-/// Maps configured names to new ones, so that the VMACs in `managed` are kept: generated names depend on the order of the
-/// instances. An interface whose name is kept by another gets a free one. `is` returns whether the interface with a
+/// Maps configured names to new ones, so that the VMACs in `managed` are kept: generated names depend on the order of
+/// the instances. An interface whose name is kept by another gets a free one. `is` returns whether the interface with a
 /// name is that device.
 pub(super) fn kept(
     model: &Model,

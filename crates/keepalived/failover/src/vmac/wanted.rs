@@ -27,7 +27,6 @@ pub(crate) struct Device<'m> {
 pub(super) enum Kind {
     /// A macvlan with this MAC.
     Vmac([u8; 6]),
-    /// An ipvlan.
     Ipvlan {
         flags: u16,
         /// An address of its own.

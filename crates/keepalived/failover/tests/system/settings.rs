@@ -269,11 +269,11 @@ fn others_keep_their_rp_filter() {
     assert_eq!(sys::sysctl::read(&key("vrrp.51")).unwrap(), "0");
     // As `sysctl --system` does, if a later file overrides the distribution's.
     sys::sysctl::swap(&key("near"), "0").unwrap();
-    let began = Instant::now();
+    let started = Instant::now();
     sys::sysctl::swap(&key("all"), "1").unwrap();
     std::thread::sleep(Duration::from_millis(20));
     sys::sysctl::swap(&key("all"), "0").unwrap();
-    if began.elapsed() < Duration::from_millis(200) {
+    if started.elapsed() < Duration::from_millis(200) {
         std::thread::sleep(Duration::from_millis(500));
         assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "0", "2"]);
     }
