@@ -7,18 +7,19 @@ use keepalived_conf::model::{Instance, Model, Network};
 use netlink::{Link, LinkKind, Request};
 use wire::Family;
 
+use crate::kernel::is_on;
+
 /// An interface on top of another one.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Device<'m> {
     pub(crate) name: &'m str,
-    /// The interface below.
     pub(crate) parent: &'m str,
     pub(super) kind: Kind,
     group: Option<u32>,
-    /// How a generated name begins, and the virtual router for its end.
+    /// The prefix of a generated name, and the VRID that ends it.
     pub(super) prefix: &'m str,
     pub(super) vrid: u8,
-    /// Of the addresses that it may hold.
+    /// The families of the addresses that it may hold.
     pub(crate) families: Vec<Family>,
 }
 
@@ -26,7 +27,6 @@ pub(crate) struct Device<'m> {
 pub(super) enum Kind {
     /// A macvlan with this MAC.
     Vmac([u8; 6]),
-    /// An ipvlan.
     Ipvlan {
         flags: u16,
         /// An address of its own.
@@ -51,11 +51,11 @@ pub(crate) fn wanted(model: &Model) -> Vec<Device<'_>> {
     if devices.is_empty() {
         return devices;
     }
-    let places: HashMap<&str, usize> =
-        devices.iter().enumerate().map(|(place, device)| (device.name, place)).collect();
+    let indexes: HashMap<&str, usize> =
+        devices.iter().enumerate().map(|(index, device)| (device.name, index)).collect();
     for address in model.vrrp.iter().flat_map(Instance::all_addresses) {
-        let place = address.vmac.as_deref().and_then(|name| places.get(name));
-        if let Some(device) = place.and_then(|&place| devices.get_mut(place))
+        let index = address.vmac.as_deref().and_then(|name| indexes.get(name));
+        if let Some(device) = index.and_then(|&index| devices.get_mut(index))
             && !device.families.contains(&address.family())
         {
             device.families.push(address.family());
@@ -64,7 +64,7 @@ pub(crate) fn wanted(model: &Model) -> Vec<Device<'_>> {
     devices
 }
 
-/// That of `use_vmac` or `use_ipvlan`.
+/// The interface of `use_vmac` or `use_ipvlan`.
 fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     let device = instance.own_device.as_ref()?;
     let (kind, group) = match device {
@@ -86,15 +86,7 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     Some(Device { name, parent, kind, group, prefix, vrid, families: vec![instance.family] })
 }
 
-/// Whether an interface is where one that is made on `parent` would be.
-pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
-    // The kernel puts a macvlan on a macvlan, as containers have, beside it: on the interface below both.
-    let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
-    link.parent == below
-}
-
 impl Device<'_> {
-    /// Whether this is a VMAC.
     pub(crate) fn is_vmac(&self) -> bool {
         matches!(self.kind, Kind::Vmac(_))
     }
@@ -105,7 +97,7 @@ impl Device<'_> {
         address.map(|own| netlink::Address::new(ifindex, own.address, own.prefix))
     }
 
-    /// The request that creates it, by default in the group of the interface below.
+    /// The request that creates it, by default in its parent's group.
     pub(super) fn request(&self, parent: &Link) -> Request {
         let (name, group) = (self.name.to_owned(), self.group.or(Some(parent.group)));
         let parent = parent.index;
@@ -115,17 +107,17 @@ impl Device<'_> {
         }
     }
 
-    /// Whether an interface is this one, whatever its name: by kind, MAC and the interface below.
+    /// Whether an interface matches this one by kind, MAC and parent, whatever its name.
     pub(super) fn is(&self, link: &Link, parent: &Link) -> bool {
-        let is_it = match self.kind {
+        let is_match = match self.kind {
             Kind::Vmac(mac) => link.kind == LinkKind::Macvlan && link.hw_address == mac,
             Kind::Ipvlan { .. } => link.kind == LinkKind::Ipvlan,
         };
-        is_it && is_on(link, parent)
+        is_match && is_on(link, parent)
     }
 
-    /// Whether an interface has the place that this one needs: the kernel takes a MAC once on each interface, and no
-    /// ipvlan beside the VMAC that the router had before. One that the configuration wants there too is not to go.
+    /// Whether an interface prevents creating this one: the kernel allows a MAC once per parent, and no ipvlan beside
+    /// the router's former VMAC. An interface that the configuration also wants does not count.
     pub(super) fn is_blocked_by(&self, link: &Link, parent: &Link, wanted: &[Self]) -> bool {
         if !self.is_vmac() {
             let is_wanted = |it: &Self| it.parent == self.parent && it.is(link, parent);
@@ -168,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_elsewhere_have_vmacs_if_that_is_asked_for() {
+    fn use_vmac_addr_creates_vmacs_for_other_interfaces() {
         assert_eq!(shown(&model("")), []);
         assert_eq!(shown(&model(" use_vmac")), [("vrrp.51", "eth0", vec![Family::V4])]);
         let both = model(" use_vmac\n use_vmac_addr");
@@ -176,13 +168,13 @@ mod tests {
         let expected =
             [("vrrp.51", "eth0", v4.clone()), ("vrrp1.51", "eth1", v4), ("vrrp6.51", "eth1", v6)];
         assert_eq!(shown(&both), expected);
-        // A MAC of one's own serves both families.
+        // A configured MAC serves both families.
         let own_mac = model(" use_vmac vip 02:00:00:00:00:07\n use_vmac_addr");
         assert_eq!(shown(&own_mac)[1..], [("vrrp.51", "eth1", vec![Family::V4, Family::V6])]);
     }
 
     #[test]
-    fn an_interface_of_that_name_may_be_another_one() {
+    fn interface_is_matched_by_mac_and_parent() {
         let model = model(" use_vmac_addr");
         let devices = wanted(&model);
         let [device, _] = &devices[..] else { panic!("one for each family") };
