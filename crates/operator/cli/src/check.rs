@@ -103,7 +103,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
     }
 }
 
-/// Whether the node's keepalived.conf has lines that count for some ids only.
+/// Whether the node's keepalived.conf has `@ID` lines, which apply only to some nodes.
 fn has_id_lines(node: &Checked) -> bool {
     let sources = node.failover.iter().flat_map(|it| it.loaded.sources.files());
     sources
@@ -112,7 +112,7 @@ fn has_id_lines(node: &Checked) -> bool {
         .any(|id| id.trim_start_matches('^') != "standfast")
 }
 
-/// What there is to say about the files of a node.
+/// Renders the findings about the files of a node.
 fn tell(node: &Checked, form: Form) -> Vec<RenderedFindings> {
     let mut told = Vec::new();
     let mut names: Vec<String> = Vec::new();
@@ -137,7 +137,7 @@ fn tell(node: &Checked, form: Form) -> Vec<RenderedFindings> {
     told
 }
 
-/// What does not fit together between the nodes.
+/// Renders the conflicts between the nodes.
 fn compare(nodes: &[Checked], form: Form) -> Vec<RenderedFindings> {
     const NAME: &str = "together";
     let failover: Vec<_> = nodes.iter().filter_map(|it| it.failover.as_ref()).collect();
@@ -210,7 +210,7 @@ impl RenderedFindings {
     ) -> Self {
         let (mut text, mut records) = (String::new(), Vec::new());
         if form.json {
-            // An editor marks each place.
+            // Repeated findings are not grouped, because an editor marks each location.
             records.extend(findings.iter().map(|it| render::record(it, sources)));
         } else {
             for group in repeated(findings) {

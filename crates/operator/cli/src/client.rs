@@ -32,7 +32,7 @@ pub(crate) use self::tail::{Look, tail};
 pub(crate) use self::top::{Shown, top};
 pub(crate) use self::upgrade::upgrade;
 
-/// Monitoring systems do not wait longer.
+/// The timeout for a health check. Monitoring systems do not wait longer.
 const ANSWER: Duration = Duration::from_secs(10);
 
 /// How long `status` waits for the journals, whose disk may hang, and for the other nodes.
@@ -118,19 +118,19 @@ fn needs_operator(problem: &Problem) -> bool {
     }
 }
 
-/// Whether a daemon runs, whatever it is called.
+/// Whether a daemon responds, whatever its process name.
 pub(crate) fn answers(api: &Api) -> bool {
     api.ask("GET", "/v1/health", None::<&()>, ANSWER).is_ok()
 }
 
-/// Everything that is wrong on this node as daemon and proxies see it, worst first; then the drift in the group.
+/// All problems that this node's daemon and proxies report, worst first; then the drift in the group.
 pub(crate) fn problems(api: &Api) -> Result<Vec<Problem>, Error> {
     match nodes(api, ANSWER) {
         Ok(nodes) => {
             let own = nodes.nodes.iter().take(1).flat_map(|it| it.problems.clone());
             Ok(own.chain(drift::of_others(&nodes)).collect())
         }
-        // Proxies run without it.
+        // Proxies can run without the daemon.
         Err(Error::Connect { error, .. }) if error.kind() != io::ErrorKind::PermissionDenied => {
             Ok(problems_without_daemon())
         }
@@ -197,7 +197,7 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
     out
 }
 
-/// A proxy that should be here, and that the status cannot show because it is not.
+/// The problem of a proxy that should be running, and is therefore missing from the status.
 fn missing_proxy(nodes: &Nodes, status: &Status) -> Option<Problem> {
     if !status.proxies.is_empty() {
         return None;
@@ -218,7 +218,7 @@ fn missing_proxy(nodes: &Nodes, status: &Status) -> Option<Problem> {
     from_journals(nodes, Kind::LostProxy).filter(|_| !inspect::host::runs_original_proxy())
 }
 
-/// A worker that has died lately.
+/// The problem of a worker that has crashed recently.
 fn crashed_proxy(nodes: &Nodes, status: &Status) -> Option<Problem> {
     if status.proxies.iter().all(|proxy| proxy.silent) {
         return None;
@@ -262,7 +262,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
             // A proxy may run without the daemon.
             Err(error) => {
                 let mut named = Named::among(&proxies::running(), name).ok_or(error)?;
-                // The state is of use without the requests.
+                // The state is useful even without the requests.
                 let _ = recent::complete(api, &mut named, name);
                 pretty(&named)
             }
@@ -287,7 +287,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
         }
         Err(error) => return of_proxies().ok_or(error),
     };
-    // People know a virtual router by its address, also with the port of a service.
+    // A virtual router can also be named by its address, with or without the port of a service.
     let ip = name.parse::<SocketAddr>().map_or_else(|_| name.to_owned(), |it| it.ip().to_string());
     let mut holders = status.failover.iter().flat_map(|snapshot| {
         let instances = snapshot.instances.iter().map(|it| (it.name.as_str(), &it.addresses));
@@ -321,7 +321,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     Ok(all.join("\n"))
 }
 
-/// The role that does not answer, if there is one: what it has cannot be named.
+/// The message for a role that does not respond, if any. Its instances or servers cannot be looked up.
 fn silent(status: &Status) -> Option<String> {
     let role = status.daemon.roles.iter().find(|role| role.state == RoleState::Silent)?;
     let name = &role.name;
@@ -342,7 +342,7 @@ fn now() -> Timestamp {
     Timestamp::from_micros(u64::try_from(sys::clock::unix_now().as_micros()).unwrap_or_default())
 }
 
-/// `standfast timeline`, as the daemon tells it.
+/// `standfast timeline`, as the daemon reports it.
 pub(crate) fn timeline(api: &Api, choice: &Choice) -> Result<String, Error> {
     let mut target = "/v1/timeline?".to_owned();
     for (name, time) in [("since", choice.since), ("until", choice.until)] {

@@ -27,7 +27,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         process::output::reserve();
     }
     let (checked, found) = configuration::read(&options.files, &configuration::Scope::default());
-    // A machine without any file can be looked at too.
+    // A machine without any configuration file can be checked too.
     let is_there = |(_, error): &(PathBuf, ReadError)| !matches!(error, ReadError::Missing);
     if !options.files.is_empty() || found.unreadable.iter().any(is_there) {
         for (path, error) in &found.unreadable {
@@ -56,23 +56,23 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         of_silence(&error).into_iter().collect()
     });
     if !facts.barriers.is_empty() || problems.iter().any(|it| it.kind == Some(Kind::TwoMasters)) {
-        // That two machines have the virtual IP follows from it.
+        // A duplicate virtual IP is only a consequence of these problems.
         let is_virtual = |ip: IpAddr| {
             model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip() == ip)
         };
         facts.answers.retain(|it| !is_virtual(it.address.into()));
     }
     let mut examination = machine::examine(&Subject { facts: &facts, model, proxy });
-    // What goes wrong now comes before what may.
+    // Current problems come before potential ones.
     let known = |it: &&Problem| examination.complaints.iter().any(|old| old.what == it.what);
     let is_duplicate = examination.complaints.iter().any(|it| it.name == "duplicate-address");
     let complaint = |it: &Problem| match it.kind {
-        // The daemon knows a proxy by its socket alone.
+        // The daemon detects a proxy only by its socket.
         Some(Kind::LostProxy) if host::runs_original_proxy() => None,
         Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
-        // The examination knows whether one should run.
+        // The host checks determine whether a proxy should be running.
         Some(Kind::StoppedProxy) => None,
-        // A node that stands still goes on answering for its addresses.
+        // A stalled node continues to reply to ARP requests for its addresses.
         Some(Kind::SilentNode) if is_duplicate => {
             Some(Complaint { severity: Severity::Error, ..of_daemon(it)? })
         }
@@ -109,7 +109,7 @@ fn area(problem: &Problem, proxy: Option<&Config>) -> Option<&'static str> {
     }
 }
 
-/// A daemon that takes the connection and does not answer.
+/// The problem of a daemon that accepts the connection and does not respond.
 fn of_silence(error: &client::Error) -> Option<Problem> {
     let command = match error {
         client::Error::Suspended(pid) => format!("kill -CONT {pid}"),
@@ -121,7 +121,7 @@ fn of_silence(error: &client::Error) -> Option<Problem> {
     Some(Problem { weight: Weight::Outage, what, why, command, ..Problem::default() })
 }
 
-/// What the running daemon finds wrong; what somebody wanted so is nothing to complain about.
+/// Converts a problem that the daemon reports. Intended states are skipped.
 fn of_daemon(problem: &Problem) -> Option<Complaint> {
     let severity = match problem.weight {
         Weight::Outage => Severity::Error,
@@ -144,7 +144,7 @@ fn of_daemon(problem: &Problem) -> Option<Complaint> {
     Some(Complaint { name: "daemon-reports", severity, what, why, remedy: vec![remedy] })
 }
 
-/// Text as a sentence; a keyword stays as it is.
+/// Capitalises a text and ends it with a full stop. A leading keyword is not capitalised.
 fn sentence(text: &str) -> String {
     let word = text.split(' ').next().unwrap_or_default();
     let is_word = word.chars().all(|letter| letter.is_ascii_lowercase());
@@ -153,7 +153,7 @@ fn sentence(text: &str) -> String {
     format!("{}{rest}{stop}", first.to_uppercase())
 }
 
-/// Files with errors: whatever else is right, they do not run as they are written.
+/// A finding for each file with errors, because such a file does not run as written.
 fn errors(node: &Checked) -> Vec<Complaint> {
     let is_error = |severity| severity == findings::Severity::Error;
     let failover = node.failover.as_ref().map(|it| {
@@ -162,7 +162,7 @@ fn errors(node: &Checked) -> Vec<Complaint> {
     });
     let proxy = node.proxy.as_ref().map(|it| {
         let count = it.findings.iter().filter(|it| is_error(it.severity)).count();
-        // Of several files none makes sense by itself.
+        // If there are several files, none can be checked on its own.
         let command = match it.more.is_empty() {
             true => format!("standfast check {}", it.path.display()),
             false => "standfast check".to_owned(),
@@ -182,7 +182,7 @@ fn errors(node: &Checked) -> Vec<Complaint> {
     failover.into_iter().chain(proxy).filter(|(_, count, _)| *count > 0).map(complaint).collect()
 }
 
-/// Warnings about keepalived.conf that mean: this node does not serve its virtual IPs.
+/// Warnings about keepalived.conf that mean that this node does not serve its virtual IPs.
 fn hindrances(node: &Checked) -> Vec<Complaint> {
     const CODES: [Code; 2] =
         [Code::Setup(Setup::StrictSurprise), Code::Addresses(Addresses::SourceMissing)];
@@ -230,7 +230,7 @@ fn text(examination: &Examination, unseen: &[(&'static str, String)], colour: bo
         text += &head.replacen(word, &painted(word, number, colour), 1);
         text += &indented(&complaint.why, 4);
         for command in &complaint.remedy {
-            // It is copied as a whole: no line breaks.
+            // No line breaks, so that the command can be copied.
             text += &format!("    > {command}\n");
         }
         text.push('\n');

@@ -7,7 +7,7 @@ use inspect::terminal::{WIDTH, indented};
 use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, Standing, Value, block, blocks};
 use sorting::Arrange as _;
 
-/// Where a keyword is probably meant if several blocks have it; then as in the reference.
+/// The preferred blocks for a keyword that several blocks have. The others follow in the order of the reference.
 const LIKELY: [BlockId; 7] = [
     BlockId::Root,
     BlockId::VrrpInstance,
@@ -17,7 +17,7 @@ const LIKELY: [BlockId; 7] = [
     BlockId::VrrpSyncGroup,
     BlockId::GlobalDefs,
 ];
-/// So many similar names are listed.
+/// Maximum number of similar names that are listed.
 const MOST: usize = 25;
 
 /// A keyword in its block.
@@ -34,7 +34,7 @@ pub(crate) fn run(words: &[String], of_haproxy: bool) -> u8 {
     }
 }
 
-/// What is known of a keyword; `Err`: there is none, and what may have been meant.
+/// Describes a keyword. `Err`: there is no such keyword, with suggestions.
 fn answer(words: &[String]) -> Result<String, String> {
     // `vrrp_instance.priority` and `vrrp_instance priority` are the same.
     let path: Vec<&str> =
@@ -135,7 +135,7 @@ fn full(home: &Block, keyword: &Keyword) -> String {
     text
 }
 
-/// What stands between the braces.
+/// The lines that a block may contain.
 fn lines(block: &Block) -> String {
     let mut text = "\nLINES\n".to_owned();
     if let Content::Lines { grammar, options, good, .. } = block.content {
@@ -156,7 +156,7 @@ fn each(block: &Block) -> String {
     block.keywords().filter(current).map(|it| indented(&syntax(it), 2) + &details(it, 6)).collect()
 }
 
-/// Meaning, range, default and standing.
+/// Meaning, range, default and deprecation status.
 fn details(keyword: &Keyword, indent: usize) -> String {
     let mut text = indented(keyword.doc, indent);
     let mut facts: Vec<String> = Vec::new();
@@ -183,7 +183,7 @@ fn details(keyword: &Keyword, indent: usize) -> String {
     text
 }
 
-/// One line: where, how, what for.
+/// A keyword's name, block and meaning, in one line if they fit.
 fn short(home: &Block, keyword: &Keyword) -> String {
     let head = format!("  {} ({})", keyword.name, home.title);
     let line = format!("{head}  {}", keyword.doc);

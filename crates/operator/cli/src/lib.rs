@@ -132,7 +132,7 @@ pub fn standfast() -> u8 {
         Command::Rollback { force, rollout } => apply::rollback(&rollout, force),
         Command::Timeline { journals, with, since, until, instance, all, json, daemon } => {
             let choice = Choice { since, until, name: instance, details: all };
-            // A daemon knows the other nodes too, and tells those who may not read the files.
+            // A daemon adds the other nodes, and also serves users who may not read the files.
             let told = match json || !with.is_empty() || journals.are_named() {
                 true => None,
                 false => client::timeline(&daemon.api(), &choice).ok(),
@@ -158,7 +158,7 @@ pub fn standfast() -> u8 {
     }
 }
 
-/// Prints what was read from journals.
+/// Prints the result of reading journals.
 fn read(result: Result<String, timeline::Error>) -> u8 {
     match result {
         Ok(text) => print(&text),

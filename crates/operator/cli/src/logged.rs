@@ -30,7 +30,6 @@ impl Explained {
         self.rows.push(Row { label, text: text.into() });
     }
 
-    /// For people.
     pub(crate) fn text(&self) -> String {
         let mut out = format!("{}\n", self.summary);
         let mut before = "";
@@ -48,7 +47,6 @@ impl Explained {
         out
     }
 
-    /// For programs.
     pub(crate) fn json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
     }
@@ -59,9 +57,8 @@ pub(crate) fn explain(text: &str) -> Option<Explained> {
     line::explain(text).or_else(|| letters(text).filter(|_| text.len() == 4 && text.contains('-')))
 }
 
-/// Explains what has turned out to be no name: the letters of a termination state, or the four of
-/// an HTTP one in a line that is cut short or has a `log-format` of its own. A client can write such letters into
-/// its path, so they count only where there are no others.
+/// Explains a text that matched no name: a termination state, or an HTTP one within a line that is truncated or has a
+/// custom `log-format`. A client can put such a word into its path, so it counts only if the line has no other state.
 pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
     if !is_line(text) {
         return letters(text);
@@ -71,7 +68,7 @@ pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
     found.next().filter(|first| found.all(|other| other == *first))
 }
 
-/// What to ask instead, if this is from the log and has no termination state.
+/// A hint for a text that comes from the log but has no termination state.
 pub(crate) fn hint(text: &str) -> Option<String> {
     if matches!(text.parse::<u16>(), Ok(400..=599)) {
         return Some(format!(
@@ -96,11 +93,11 @@ fn is_line(text: &str) -> bool {
     text.split([' ', '\t', ',', '|']).count() > 4 || text.starts_with('{')
 }
 
-/// What to do with a line that nothing here can read.
+/// The hint for a line in an unknown format.
 const OTHER_FORMAT: &str = "not a complete `option httplog` or `option tcplog` line: pass only its termination state, \
      as in `standfast explain sC--` (`%tsc` or `%ts` in a `log-format`)";
 
-/// Explains two or four letters.
+/// Explains a termination state of two or four characters.
 fn letters(text: &str) -> Option<Explained> {
     let ended = termination::explain(text)?;
     let mut explained = Explained::new(format!("{text}: {}", ended.summary));

@@ -10,7 +10,7 @@ use clap_mangen::Man;
 use crate::cli::offline::Pages;
 use crate::cli::standfast::Cli;
 
-/// Commands of administrators.
+/// The manual section for administration commands.
 const SECTION: &str = "8";
 
 /// `standfast pages`.
@@ -36,7 +36,7 @@ pub(crate) fn run(what: &Pages) -> u8 {
     }
 }
 
-/// The page of a command, and those of the commands below it.
+/// Writes the page of a command, and those of its subcommands.
 fn write(command: &Command, folder: &Path) -> io::Result<()> {
     for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
         write(below, folder)?;

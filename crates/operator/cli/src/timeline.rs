@@ -1,5 +1,5 @@
 //! `standfast timeline` and `standfast replay`: read the journals, with or without a running daemon. If one is running,
-//! the timeline is requested from it first (`client`).
+//! the timeline is requested from it first (`commands`).
 
 use std::collections::HashMap;
 use std::io;
@@ -19,22 +19,19 @@ use vrrp::{Event, EventKind};
 /// Why there is nothing to show.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// There are no journals.
     #[error(
         "no journal in {}: no daemon has run here since Standfast was installed",
         .0.display()
     )]
     None(PathBuf),
-    /// One cannot be read.
+    /// A journal cannot be read.
     #[error("{}: {error}{}", path.display(), if error.kind() == io::ErrorKind::PermissionDenied {
         "; use sudo"
     } else {
         ""
     })]
     File {
-        /// Its path.
         path: PathBuf,
-        /// Why.
         error: io::Error,
     },
     /// The journals have no inputs of virtual routers.
@@ -51,7 +48,7 @@ pub(crate) struct Journals {
 }
 
 impl Journals {
-    /// Whether somebody has named files.
+    /// Whether files were given on the command line.
     pub(crate) fn are_named(&self) -> bool {
         !self.files.is_empty()
     }
@@ -93,7 +90,7 @@ impl Journals {
     }
 }
 
-/// `standfast timeline`. `and`: journals beside the others.
+/// `standfast timeline`. `additional`: journals that are read besides the others.
 pub(crate) fn timeline(
     journals: &Journals,
     and: &[PathBuf],
@@ -107,7 +104,7 @@ pub(crate) fn timeline(
     Ok(text(&Timeline::of(journal.entries, choice)))
 }
 
-/// A timeline for people.
+/// A timeline as text.
 pub(crate) fn text(timeline: &Timeline) -> String {
     match timeline.incidents.is_empty() && timeline.errors.is_empty() {
         true => "no events found\n".to_owned(),
@@ -115,7 +112,7 @@ pub(crate) fn text(timeline: &Timeline) -> String {
     }
 }
 
-/// The events as they stand in the journals: another node's `standfast timeline` reads them.
+/// The events in the journal's format, which another node's `standfast timeline` can read.
 fn lines(entries: &[Entry], choice: &Choice) -> String {
     let mut out = String::new();
     for entry in entries {
@@ -135,7 +132,7 @@ fn lines(entries: &[Entry], choice: &Choice) -> String {
 /// What `standfast replay` shows.
 pub(crate) struct Replayed {
     pub(crate) text: String,
-    /// Whether the engine decided as it did then.
+    /// Whether the replayed decisions match the recorded ones.
     pub(crate) is_same: bool,
 }
 
@@ -145,7 +142,7 @@ type Decision = String;
 /// Timers and adverts that a replay handles for one node, which takes some minutes: three years of adverts every 0.1 s.
 const TURNS: u64 = 1_000_000_000;
 
-/// `standfast replay`: lets the virtual routers decide again.
+/// `standfast replay`: replays the recorded VRRP decisions.
 pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> {
     let journal = journals.read(&[])?;
     let (mut inputs, mut order) = (HashMap::<String, Vec<vrrp::Recorded>>::new(), Vec::new());
@@ -178,7 +175,7 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
         let inputs = inputs.remove(&node).unwrap_or_default();
         let begin = inputs.iter().find(|it| matches!(it.step, vrrp::Step::Begin { .. }));
         let begin = begin.map_or(Timestamp::default(), |it| Timestamp::from_duration(it.time.unix));
-        // What was decided before the first input cannot be repeated.
+        // Decisions before the first recorded input cannot be replayed.
         let then = then.remove(&node).unwrap_or_default().into_iter();
         let then: Vec<Decision> =
             then.filter(|(at, _)| *at >= begin).map(|(_, decision)| decision).collect();
@@ -255,11 +252,8 @@ pub(crate) fn local_time(time: Timestamp) -> String {
     format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// Reads a time: how long ago (`10m`, `2h`, `3d`), a time of the last day (`02:40`), or a date, with or
-/// without a time (`2026-12-24 02:40`).
-///
-/// # Errors
-/// A sentence.
+/// Parses a time: an age (`10m`, `2h`, `3d`), a time within the last day (`02:40`), or a date with or without a time
+/// (`2026-12-24 02:40`).
 pub(crate) fn moment(text: &str) -> Result<Timestamp, String> {
     moment_at(text, sys::clock::unix_now().as_secs())
         .map(|secs| Timestamp::from_micros(secs.saturating_mul(1_000_000)))
@@ -305,7 +299,7 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        // 2026-12-24 02:40:11, here.
+        // In the local time zone.
         let now = moment_at("2026-12-24 02:40:11", 0).unwrap();
         assert_eq!(local_time(Timestamp::from_micros(now * 1_000_000)), "2026-12-24 02:40:11");
         let at = |text: &str| {

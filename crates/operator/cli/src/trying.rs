@@ -2,7 +2,7 @@
 //!
 //! | task | module |
 //! |---|---|
-//! | building the request and selecting the frontend | `question` |
+//! | building the request and selecting the frontend | `request` |
 //! | the result as text and JSON | `report` |
 //! | test case files | `cases` |
 

@@ -2,13 +2,13 @@
 // Without this script the page shows the same, and reloads every ten seconds.
 'use strict';
 
-const QUIET = 3000; // Milliseconds between two looks while events come by themselves.
-const ALONE = 2000; // The same without the stream of events.
-const SOON = 150; // Events often come together.
+const QUIET = 3000; // Milliseconds between two refreshes while the event stream is open.
+const ALONE = 2000; // The interval without the event stream.
+const SOON = 150; // The delay after an event, because events often come in bursts.
 const MEASURE = 1100; // Until the second reading of the counters, which gives the first rates.
-const BUSY = 1000; // While they do not stop coming.
-const HELD = 5000; // A selection that was forgotten must not hide an outage.
-const AGAIN = 15000; // A browser does not try again by itself after a refusal.
+const BUSY = 1000; // The interval while events keep arriving.
+const HELD = 5000; // A forgotten text selection must not hide an outage.
+const AGAIN = 15000; // A browser does not reconnect a refused event stream by itself.
 
 let events = null;
 let begun = 0;
@@ -33,7 +33,7 @@ function look(after) {
   timer = setTimeout(refresh, after);
 }
 
-// An event neither puts off the look that an earlier one has asked for, nor ends one that is under way.
+// An event neither delays a refresh that an earlier one has scheduled, nor aborts one in progress.
 function hurry() {
   if (!hasNews && !asking) look(SOON);
   hasNews = true;
@@ -53,7 +53,7 @@ async function refresh() {
     if (!answer.ok) throw new Error(`status ${status}`);
     const fresh = new DOMParser().parseFromString(await answer.text(), 'text/html');
     if (sent && !allowsChanges(fresh)) dropToken(sent);
-    // Nothing moves under a finger or a selection, for a while.
+    // A touch or a text selection pauses updates for a limited time.
     if ((!touched && getSelection().isCollapsed) || performance.now() - shown > HELD) {
       shown = performance.now();
       entitle(fresh.title);
@@ -80,12 +80,12 @@ function dropToken(refused, consequence = 'The page is read-only now.') {
   report(`The token is no longer valid: api_token was changed. ${consequence} Enter the new token to make changes.`);
 }
 
-// A tab in the background does not ask, but its title is still seen: it must have no verdict.
+// A background tab does not refresh, so its title must not show a state.
 function entitle(title) {
   document.title = document.hidden ? nodeName() : title;
 }
 
-// An old state must not look like the present one.
+// Marks the page as stale, so that it is not mistaken for the current state.
 function lost(reason) {
   entitle(`? ${reason} – ${nodeName()}`);
   const head = document.querySelector('body > header');
@@ -96,7 +96,7 @@ function lost(reason) {
   document.getElementById('verdict').textContent = `${reason} since ${time}`;
 }
 
-// Makes an element equal to another one. What the reader has opened or written stays.
+// Makes an element equal to another one. Expanded sections and user input are kept.
 function change(old, fresh) {
   for (const { name } of [...old.attributes]) {
     if (!fresh.hasAttribute(name) && name !== 'open') old.removeAttribute(name);
@@ -109,10 +109,10 @@ function change(old, fresh) {
   for (const it of [...old.children]) if (it.id && !ids.has(it.id)) it.remove();
   let place = old.firstChild;
   for (const next of [...fresh.childNodes]) {
-    // Blanks between elements that have gone.
+    // Drop the whitespace between removed elements.
     while (place?.nodeType === 3 && next.nodeType === 1) place = drop(place);
     let same = place;
-    // Only among those that are not used yet: two proxies may have backends of one name.
+    // Search only unmatched nodes: two proxies may have backends of one name.
     while (next.id && same && same.id !== next.id) same = same.nextSibling;
     if (!same || same.nodeName !== next.nodeName || (same.id ?? '') !== (next.id ?? '')) {
       old.insertBefore(document.importNode(next, true), place);
@@ -146,14 +146,14 @@ function go(address) {
   refresh();
 }
 
-// A question, and later its answer. Returns what was written, or nothing.
-// There is one dialog: an answer that comes late waits until the reader has closed it.
+// Shows a prompt. Resolves to the user's input, or to false.
+// There is one dialog: a later prompt waits until the user has closed the current one.
 function ask(text, wants, isReport = false) {
   lastAsked = lastAsked.then(() => show(text, wants, isReport));
   return lastAsked;
 }
 
-// Without a Cancel button, which would suggest that the command can be undone.
+// Shows a result. It has no Cancel button, which would suggest that the command can be undone.
 const report = (text) => ask(text, false, true);
 
 function show(text, wants, isReport) {

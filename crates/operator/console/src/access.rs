@@ -37,9 +37,9 @@ const BASE64: GeneralPurpose =
 /// What a client may do, in ascending order. [`Right::includes`] has the exceptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Right {
-    /// Ask whether this node is healthy.
+    /// Check this node's health.
     Health,
-    /// Ask for this node in short, and for its events: a node with either token.
+    /// Read this node's summary and events: a node with either token.
     Node,
     /// Exchange overrides: a node with `api_token`.
     Group,
@@ -49,11 +49,11 @@ pub(crate) enum Right {
     Override,
     /// Read everything but traffic and free text.
     Read,
-    /// See who asks for what as well.
+    /// Also see client addresses and request paths.
     Traffic,
-    /// Change things as well.
+    /// Also make changes.
     Change,
-    /// See free text as well.
+    /// Also see free text.
     Root,
 }
 
@@ -105,10 +105,7 @@ pub(crate) enum Client {
     },
 }
 
-/// Refuses a request that needs a right that its client does not have.
-///
-/// # Errors
-/// What is missing: status 401 or 403.
+/// Refuses a request with status 401 or 403 if its client lacks the required right.
 pub(crate) fn check(
     needed: Right,
     client: Client,
@@ -128,7 +125,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// What a client may do.
+/// The right of a client for this request.
 pub(crate) fn right(client: Client, head: &Head, tokens: &[Token]) -> Result<Right, Problem> {
     let is_loopback = match client {
         Client::Local { is_owner: true } => return Ok(Right::Root),
@@ -196,7 +193,7 @@ fn lacking(needed: Right, given: Right, client: Client, head: &Head) -> Problem 
     }
 }
 
-/// What a field `Authorization` says.
+/// The content of an `Authorization` header.
 enum Credentials {
     Token(Vec<u8>),
     /// A browser sends it with every request, also with those that its user did not make.
@@ -219,7 +216,7 @@ impl Credentials {
         }
     }
 
-    /// What it allows, if it fits to a token that allows `right`.
+    /// The right that these credentials give, if they match a token that allows `right`.
     fn right(&self, token: &[u8], right: Right) -> Option<Right> {
         let (Self::Token(given) | Self::Password(given)) = self;
         verify_slices_are_equal(token, given).ok()?;
@@ -230,7 +227,7 @@ impl Credentials {
     }
 }
 
-/// Whether a `Host` is an address or `localhost`: names of others may lead here.
+/// Whether a `Host` is an IP address or `localhost`. Any other name may resolve to this machine by DNS rebinding.
 fn is_address(host: &[u8]) -> bool {
     let host = host_of(host);
     host.eq_ignore_ascii_case(b"localhost")
@@ -309,7 +306,7 @@ mod tests {
             (Right::Health, FAR, &[("authorization", "Bearer ")], Some(401)),
             (Right::Read, FAR, &[("authorization", "Bearer owne")], Some(401)),
             (Right::Read, FAR, &[("authorization", "Basic owner")], Some(401)),
-            // `x:owner` and `x:reader`: a browser's password reads, and changes nothing.
+            // `x:owner` and `x:reader`: a browser's password gives read access only.
             (Right::Read, FAR, &[("authorization", "Basic eDpvd25lcg==")], None),
             (Right::Read, FAR, &[("authorization", "Basic eDpyZWFkZXI=")], None),
             (Right::Change, FAR, &[("authorization", "Basic eDpvd25lcg==")], Some(403)),

@@ -24,21 +24,21 @@ use crate::request::{JSON, Problem, Response};
 pub(crate) const FAILOVER: &str = "failover";
 /// The role of the virtual servers.
 pub(crate) const BALANCER: &str = "balancer";
-/// Those that have events: the roles that answer questions, in the order of their answers, and the proxies.
+/// The sources of events: the roles that respond to requests, in the order of their responses, and the proxies.
 pub(crate) const ROLES: [&str; 3] = [FAILOVER, BALANCER, PROXY];
 
-/// Time for a role to tell its state. Prometheus waits for 10 s, and must learn which role hangs.
+/// Timeout for a role's state. Prometheus waits for 10 s, and must learn which role hangs.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(8);
-/// Time for a proxy to tell its state.
+/// Timeout for a proxy's state.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(500);
 /// During a reload the old process runs beside the new one.
 const MAX_PROXIES: usize = 8;
-/// How long a state is shown again.
+/// How long a state is cached.
 const FRESH: Duration = Duration::from_millis(50);
-/// The same for certificates: a thread that serves clients parses all of them for the answer.
+/// How long certificates are cached. A proxy thread that serves clients parses all of them for each response.
 const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
 
-/// The supervisor, and what is known of the roles.
+/// The connection to the supervisor, and the cached state of the roles.
 pub(crate) struct Link {
     pub(crate) roles: control::link::Link,
     seen: Latest<CachedStatus>,
@@ -46,7 +46,7 @@ pub(crate) struct Link {
     certificates: Latest<Vec<ServedCertificate>>,
 }
 
-/// The last answer, and when it was complete.
+/// The last response, and when it was complete.
 type Latest<T> = Mutex<Option<(Instant, Rc<T>)>>;
 
 /// A state, and its JSON.
@@ -56,7 +56,7 @@ pub(crate) struct CachedStatus {
 }
 
 impl CachedStatus {
-    /// The state as an answer.
+    /// The state as a response.
     pub(crate) fn answer(&self) -> Response {
         let mut json = self.json.borrow_mut();
         let body = json.get_or_insert_with(|| Response::json(200, &self.status).body);
@@ -74,7 +74,7 @@ impl Link {
         }
     }
 
-    /// Asks the supervisor. The state is asked for again afterwards if this changes it.
+    /// Sends a request to the supervisor. Invalidates the cached state if the request changes it.
     pub(crate) async fn supervisor<T: DeserializeOwned>(
         &self,
         question: SupervisorRequest,
@@ -88,7 +88,7 @@ impl Link {
         Ok(answer?)
     }
 
-    /// Asks a role that has to be there.
+    /// Sends a request to a role that must be running.
     pub(crate) async fn role(
         &self,
         role: &str,
@@ -100,7 +100,7 @@ impl Link {
         }
     }
 
-    /// Gives a role an order in the name of a client; returns its answer.
+    /// Sends a command to a role on behalf of a client, and returns the role's message.
     pub(crate) async fn order(
         &self,
         role: &str,
@@ -116,7 +116,7 @@ impl Link {
         }
     }
 
-    /// Why a role does not run.
+    /// The error for a role that is not running.
     pub(crate) async fn absence(&self, role: &str) -> Problem {
         let daemon: Result<Daemon, _> = self.roles.value(SupervisorRequest::Daemon).await;
         let is_wanted = daemon.is_ok_and(|daemon| daemon.roles.iter().any(|it| it.name == role));
@@ -143,7 +143,7 @@ impl Link {
         fresh(&self.seen, FRESH, look).await
     }
 
-    /// The same of the failover role alone, if it answers. No other role or proxy that hangs delays it.
+    /// The state of the failover role alone, if it responds. A hung proxy or other role does not delay it.
     pub(crate) async fn routers(&self) -> Result<Rc<Option<Snapshot>>, Problem> {
         let look = async {
             Ok(match self.state(FAILOVER).await {
@@ -154,13 +154,13 @@ impl Link {
         fresh(&self.routers, FRESH, look).await
     }
 
-    /// Something has changed.
+    /// Drops the cached state after a change.
     pub(crate) async fn forget(&self) {
         *self.routers.lock().await = None;
         *self.seen.lock().await = None;
     }
 
-    /// What a role says of its state, if it runs.
+    /// The state that a role reports, if it is running.
     async fn state(&self, role: &str) -> Option<Result<Reply, Error>> {
         let mut connection = self.roles.connect(role).await.ok()??;
         let reply = timeout(ROLE_TIMEOUT, connection.ask(&Request::Status)).await;
@@ -202,7 +202,7 @@ impl Link {
         status.collect()
     }
 
-    /// The certificates that they show to clients.
+    /// The certificates that the proxies serve to clients.
     pub(crate) async fn certificates(&self) -> Rc<Vec<ServedCertificate>> {
         let look = async {
             let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
@@ -215,7 +215,7 @@ impl Link {
         fresh(&self.certificates, CERTIFICATES_FRESH, look).await.unwrap_or_default()
     }
 
-    /// Asks all proxies of this machine: the first reply of each, if it came in time, and the connection.
+    /// Queries all proxies of this machine. Returns the first reply of each, if it came in time, and the connection.
     pub(crate) async fn ask_proxies(
         &self,
         request: &ProxyRequest,
@@ -223,7 +223,7 @@ impl Link {
         self.ask_proxies_within(request, PROXY_TIMEOUT).await
     }
 
-    /// The same with another timeout for each proxy.
+    /// Like [`Self::query_proxies`], with another timeout for each proxy.
     pub(crate) async fn ask_proxies_within(
         &self,
         request: &ProxyRequest,
@@ -258,13 +258,13 @@ impl From<Error> for Problem {
     }
 }
 
-/// The last answer while it is younger than `age`, or else a new one.
+/// The cached value while it is younger than `age`, or else a new one.
 async fn fresh<T>(
     latest: &Latest<T>,
     age: Duration,
     look: impl Future<Output = Result<T, Problem>>,
 ) -> Result<Rc<T>, Problem> {
-    // Others wait here for the state that the first one asks for.
+    // Concurrent clients wait here for the result of the first one's query.
     let mut latest = latest.lock().await;
     if let Some((at, last)) = &*latest
         && at.elapsed() < age
@@ -276,13 +276,13 @@ async fn fresh<T>(
     Ok(new)
 }
 
-/// A system call or a part of ours that cannot fail has failed.
+/// Logs an unexpected internal failure, and turns it into status 500.
 fn internal(error: impl std::fmt::Display) -> Problem {
     log::warn!("API: {error}");
     Problem::new(500, format!("internal error: {error}"))
 }
 
-/// A role answers something else than was asked.
+/// The error for a reply that does not match its request.
 pub(crate) fn unexpected(reply: &Reply) -> Problem {
     match reply {
         Reply::Error(reason) => Problem::new(409, reason.clone()),

@@ -24,13 +24,12 @@ use crate::request::Problem;
 use crate::role::Console;
 use crate::server::{Connection, WRITING};
 
-/// Maximum number of clients that follow events on the unix socket, and as many over TCP: each has a
-/// thread in every role.
+/// Maximum number of event stream clients on the unix socket, and as many over TCP. Each has a thread in every role.
 const MAX_FOLLOWERS: usize = 12;
-/// Batches of records between the roles and a client. A client that is slower than this and the
-/// roles' own queues goes on from its position.
+/// Batches of records queued between the roles and a client. A client that overflows this queue and the roles' own
+/// queues resumes from its position.
 const QUEUE: usize = 16;
-/// A sign of life, so that dead connections are found.
+/// The interval of keep-alive comments, which detect dead connections.
 const ALIVE: Duration = Duration::from_secs(15);
 
 /// How far a client has read: the number of the last record of each role.
@@ -68,13 +67,13 @@ pub(crate) struct Follower {
     place: FollowerSlot,
 }
 
-/// One of [`MAX_FOLLOWERS`], which it counts.
+/// Counts a client towards [`MAX_FOLLOWERS`] until it is dropped.
 pub(crate) struct FollowerSlot(Rc<Cell<usize>>);
 
 impl FollowerSlot {
     pub(crate) fn take(console: &Console, client: Client) -> Result<Self, Problem> {
         let [local, remote] = &console.followers;
-        // Whoever may only read over TCP must not keep root from it.
+        // Separate limits keep TCP clients from locking root out.
         let count = if matches!(client, Client::Local { .. }) { local } else { remote };
         if count.get() >= MAX_FOLLOWERS {
             return Err(Problem::new(503, "too many event stream clients").hint("try again"));
@@ -91,7 +90,7 @@ impl Drop for FollowerSlot {
 }
 
 impl Follower {
-    /// `after`: the id of an event; `0`: everything that is stored; nothing: only new events.
+    /// `after`: the id of an event; `0`: all stored events; `None`: only new events.
     pub(crate) fn new(
         console: &Console,
         client: Client,
@@ -110,7 +109,7 @@ impl Follower {
     }
 }
 
-/// Records of a role, by its place in [`ROLES`].
+/// The index of a role in [`ROLES`], and its records.
 type Batch = (usize, Vec<Record>);
 
 /// Writes events until the client disconnects.
@@ -120,7 +119,7 @@ pub(crate) async fn stream(
     follower: Follower,
 ) -> io::Result<()> {
     let Follower { filter, mut position, wants_stored, place: _place } = follower;
-    // First what all roles have stored, in the order of time.
+    // The stored events of all roles come first, sorted by time.
     let (sender, batches) = channel(QUEUE);
     let mut stored = Vec::new();
     for (role, name) in ROLES.into_iter().enumerate() {
@@ -160,8 +159,7 @@ pub(crate) async fn begin(client: &mut Connection) -> io::Result<()> {
     client.begin(&head).await
 }
 
-/// Writes events until there are no more, the client has gone, or it takes nothing for longer than
-/// `patience`.
+/// Writes events until there are no more, the client disconnects, or a write takes longer than `write_timeout`.
 pub(crate) async fn relay<T>(
     client: &mut Connection,
     mut events: Receiver<T>,
@@ -176,7 +174,7 @@ pub(crate) async fn relay<T>(
                 let Some(event) = event else { return Ok(()) };
                 client.put_within(text(event).as_bytes(), patience).await?;
             }
-            // Also at once: clients know then that no event is lost from now on.
+            // The first tick is immediate. It shows the client that no event is lost from now on.
             _ = alive.tick() => {
                 client.put_within(b":\n\n", patience).await?;
             }
@@ -195,7 +193,7 @@ fn text(role: usize, record: Record, position: Position) -> String {
     format!("id: {position}\ndata: {data}\n\n")
 }
 
-/// Passes on the records of a role until the client has gone.
+/// Forwards the records of a role until the client disconnects.
 async fn follow(console: Rc<Console>, role: usize, mut events: Events, to: Sender<Batch>) {
     loop {
         let records = tokio::select! {
@@ -233,7 +231,7 @@ impl Server {
 }
 
 impl Filter {
-    /// Selects the records of an instance, a sync group, or servers in any way of writing.
+    /// Selects the records of an instance, a sync group, or servers in any notation.
     pub(crate) fn of(name: &str, balancing: Option<&Balancing>) -> Self {
         let mut servers = Vec::new();
         for v in balancing.iter().flat_map(|all| &all.virtual_servers) {

@@ -61,7 +61,7 @@ pub(crate) async fn hand_over(
     Ok(Response::json(200, &Outcome { message: message.trim_end().to_owned(), preview }))
 }
 
-/// Returns the result in words.
+/// Returns the message for the client.
 pub(crate) async fn reclaim(console: &Console, name: &str, by: &str) -> Result<String, Problem> {
     find(&console.link.status().await?.status, name)?;
     console.link.order(FAILOVER, &RouterRequest::Reclaim { instance: name.to_owned() }, by).await

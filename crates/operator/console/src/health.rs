@@ -14,7 +14,7 @@ pub(crate) fn answer(mut problems: Vec<String>, tells: bool) -> Response {
     Response::json(if healthy { 200 } else { 503 }, &Health { healthy, problems })
 }
 
-/// Why this node cannot do its work.
+/// The problems that keep this node from serving.
 pub(crate) fn of_node(status: &Status) -> Vec<String> {
     let mut problems: Vec<String> = status.daemon.idleness().into_iter().collect();
     for role in status.daemon.roles.iter().filter(|role| role.name != "console") {
@@ -36,7 +36,7 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         for address in instance.missing_addresses() {
             problems.push(format!("{} is MASTER without {}", instance.name, address.text));
         }
-        // The other node hears us, and this one is MASTER beside it.
+        // The other node receives our adverts, but this one is MASTER too.
         problems
             .extend(instance.barriers.iter().map(|it| format!("{}: {}", instance.name, it.what)));
         for other in &instance.rejected {

@@ -19,17 +19,17 @@ use crate::daemon::{Link, unexpected};
 use crate::neighbours::{Neighbours, QuerySettings};
 use crate::request::{Problem, Request};
 
-/// The page's history is read again after this time. What roles tell meanwhile it has from them.
+/// How long the page's history is cached. Newer events come from the status of the roles.
 const FRESH: Duration = Duration::from_secs(10);
-/// Events of each role for the page.
+/// Number of events per role for the page.
 const RECENT: usize = 300;
-/// Events of each role of another node.
+/// Number of events per role of another node.
 const OF_OTHERS: usize = 1000;
 
-/// The latest entries.
+/// A cache of the latest journal entries.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
-    /// With the time when they were read.
+    /// The entries, and when they were read.
     read: Mutex<Option<(Instant, Rc<Vec<Entry>>)>>,
     is_old: Cell<bool>,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Recent {
 impl Recent {
     /// The latest events of this node. Without a journal there are none.
     pub(crate) async fn entries(&self, link: &Link) -> Rc<Vec<Entry>> {
-        // Others wait here for the one that reads.
+        // Concurrent clients wait here for the first one's read.
         let mut read = self.read.lock().await;
         if let Some((at, entries)) = &*read
             && at.elapsed() < FRESH
@@ -53,7 +53,7 @@ impl Recent {
         entries
     }
 
-    /// Something has happened that only the journal tells.
+    /// Marks the cache as stale after an event that only the journal has.
     pub(crate) fn forget(&self) {
         self.is_old.set(true);
     }
@@ -69,14 +69,14 @@ pub(crate) async fn excerpt(link: &Link, wanted: Wanted) -> Result<Excerpt, Prob
     }
 }
 
-/// What a request for an excerpt wants.
+/// Parses the parameters of a request for an excerpt.
 pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
     let [since, until, most] = request.parameters(["since", "until", "most"])?;
     let most = most.map(|most| most.parse().map_err(|_| no_number("most", &most))).transpose()?;
     Ok(Wanted { since: time("since", since)?, until: time("until", until)?, most })
 }
 
-/// What happened to all nodes, as incidents.
+/// The events of all nodes, grouped into incidents.
 pub(crate) async fn timeline(
     link: &Link,
     neighbours: &Rc<Neighbours>,
@@ -112,8 +112,7 @@ fn no_number(name: &str, given: &str) -> Problem {
         .hint("times are seconds since 1970, such as 1795263474")
 }
 
-/// The events that the page tells, oldest first: those that roles have in memory, and those that only the
-/// journals have.
+/// The events for the page, oldest first: those that roles have in memory, and those that only the journals have.
 pub(crate) fn events<'a>(status: &'a Status, past: &'a [Entry]) -> Vec<(&'a str, &'a Record)> {
     let instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let servers = status.balancing.iter().flat_map(|all| &all.virtual_servers);

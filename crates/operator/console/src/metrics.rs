@@ -9,7 +9,7 @@ use control::daemon::{RoleState, Status};
 use control::overview::{Kind, Nodes, Weight};
 use control::snapshot::{Instance, Session, State, Statistics};
 
-/// The media type.
+/// The media type of the response.
 pub(crate) const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// When a scrape stops waiting for the comparison with other nodes. Prometheus waits for 10 s.
@@ -18,10 +18,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
 /// Labels of a sample: name and value.
 type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A name, its help, and where the value is.
+/// A metric's name, its help text, and the function that reads its value.
 type Metric<T> = (&'static str, &'static str, fn(&T) -> u64);
 
-/// A text that grows family by family.
+/// The output, built one metric family at a time.
 #[derive(Default)]
 struct Text(String);
 
@@ -95,7 +95,7 @@ pub(crate) fn text(status: &Status, nodes: &Nodes) -> String {
 
 fn daemon(text: &mut Text, status: &Status) {
     let daemon = &status.daemon;
-    // Not of the type `info`: who reads Prometheus' older format would refuse the whole text.
+    // Not of type `info`: a parser of Prometheus' older format would reject the whole text.
     text.gauge("build_info", "Standfast version").add(&[("version", &daemon.version)], 1);
     text.gauge("start_time_seconds", "When the daemon started").add(&[], seconds(daemon.started));
     text.gauge("config_generation", "Generation of the active configuration")
@@ -244,7 +244,7 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
     });
 }
 
-/// Each with its label. Blocks may have the same name, and of equal series Prometheus keeps only the first.
+/// Gives each virtual server a unique label. Blocks may share a name, and Prometheus drops duplicate series.
 fn labelled(all: &[VirtualServer]) -> Vec<(String, &VirtualServer)> {
     let mut seen = HashMap::new();
     let labels =

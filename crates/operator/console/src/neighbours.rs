@@ -21,18 +21,18 @@ use tokio::time::timeout;
 pub(crate) use crate::node_client::QuerySettings;
 use crate::node_client::{Call, CallError, RESPONSE_TIMEOUT};
 
-/// A node is asked again after this time.
+/// How long a node's summary is cached.
 const FRESH: Duration = Duration::from_secs(1);
-/// Likewise, if it did not answer.
+/// The pause before a node that did not respond is queried again.
 const AWAY: Duration = Duration::from_secs(4);
-/// How long a client waits for it. Then it gets what was known before.
+/// How long a client waits for a new summary before it gets the cached one.
 const CLIENT_WAIT: Duration = Duration::from_millis(300);
-/// Unless that is older than this: the console may live for weeks in which nobody asks for the nodes.
+/// A summary older than this is not used: the console may run for weeks without a request for the nodes.
 const OLD: Duration = Duration::from_secs(10);
 /// Maximum number of nodes that adverts can make known.
 const MOST: usize = 16;
 
-/// What is known of the other nodes.
+/// The cached summaries of the other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours(RefCell<BTreeMap<SocketAddr, Known>>);
 
@@ -40,13 +40,13 @@ pub(crate) struct Neighbours(RefCell<BTreeMap<SocketAddr, Known>>);
 struct Known {
     asked: Option<Instant>,
     is_pending: bool,
-    /// What is known is [`OLD`]: all clients wait for the answer, with which this closes.
+    /// Set while the summary is older than [`MAX_AGE`]. All clients wait on it, and it closes with the response.
     awaited: Option<watch::Receiver<()>>,
-    /// The last answer.
+    /// The last response.
     node: Option<Node>,
-    /// Why there was none since.
+    /// Why the latest query failed.
     error: Option<String>,
-    /// That reason is its version.
+    /// The query failed because the node's version is too old.
     is_too_old: bool,
 }
 
@@ -58,12 +58,12 @@ impl QuerySettings {
 }
 
 impl Neighbours {
-    /// The other nodes. One that cannot be asked is what its adverts say.
+    /// The other nodes. A node that cannot be queried is described from its adverts.
     pub(crate) async fn nodes(self: &Rc<Self>, status: &Status, way: &QuerySettings) -> Vec<Node> {
         let heard = heard(status);
         let mut addresses: Vec<_> = heard.keys().copied().collect();
         addresses.extend(way.others().into_iter().map(|ip| SocketAddr::new(ip, 0)));
-        // Stable: what was heard stays, because only that has the scope of a link-local address.
+        // The sort is stable, so an address from an advert wins: only that has the scope of a link-local address.
         addresses.arrange_by_key(SocketAddr::ip);
         addresses.dedup_by_key(|address| address.ip());
         if let Some(port) = way.port {
@@ -73,7 +73,7 @@ impl Neighbours {
         let known = self.0.borrow();
         let mut nodes: Vec<Node> = Vec::new();
         for address in addresses {
-            // Before a reload it may have been asked.
+            // The node may have been queried before a reload.
             let port = way.port.filter(|_| way.leads_to(address.ip()));
             let known = port.and_then(|port| known.get(&with_port(address, port)));
             let last = known.and_then(|known| known.node.clone());
@@ -81,7 +81,7 @@ impl Neighbours {
             let name = last.as_ref().map_or_else(|| address.ip().to_string(), |it| it.name.clone());
             let node = match last {
                 Some(node) if error.is_none() => node,
-                // What it was is no more known, but for its adverts.
+                // Only the node's adverts show its current state.
                 last => Node {
                     name,
                     too_old: known.is_some_and(|it| it.is_too_old),
@@ -107,7 +107,7 @@ impl Neighbours {
         }
     }
 
-    /// What the journals of the others say, each with its address. Who does not answer in time is left out.
+    /// The journals of the other nodes, each with its address. A node that does not respond in time is left out.
     pub(crate) async fn journals(
         self: &Rc<Self>,
         status: &Status,
@@ -123,7 +123,7 @@ impl Neighbours {
         let nodes = self.nodes(status, way).await;
         let answering = nodes.iter().filter(|it| crate::nodes::has_answered(it));
         let addresses: Vec<_> = answering.filter_map(|node| node.address).collect();
-        // With the scope of an address, which a node does not have.
+        // The keys have the IPv6 scope, which `Node::address` lacks.
         let known: Vec<SocketAddr> = self.0.borrow().keys().copied().collect();
         let asked = known.into_iter().filter(|address| addresses.contains(&address.ip()));
         let asking = asked.map(|address| {
@@ -144,7 +144,7 @@ impl Neighbours {
         excerpts
     }
 
-    /// Asks those that are due, and waits a moment.
+    /// Queries the nodes that are due, and waits briefly for their responses.
     async fn ask(
         self: &Rc<Self>,
         addresses: impl Iterator<Item = SocketAddr>,
@@ -189,7 +189,7 @@ impl Neighbours {
         }
         let all = async {
             for mut answer in pending {
-                // A task that has failed leaves what was known.
+                // If the task has failed, the cached summary stays.
                 let _ = answer.changed().await;
             }
         };
@@ -197,7 +197,7 @@ impl Neighbours {
     }
 }
 
-/// A node may have several addresses, and some may be ours.
+/// Removes duplicates: a node may have several addresses, and some may belong to this node.
 fn without_repetitions(nodes: Vec<Node>, status: &Status) -> Vec<Node> {
     let instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let ours: Vec<IpAddr> = instances.filter_map(|instance| instance.source).collect();
@@ -207,7 +207,7 @@ fn without_repetitions(nodes: Vec<Node>, status: &Status) -> Vec<Node> {
         let is_here = is_known && node.started == status.daemon.started
             || node.address.is_some_and(|address| ours.contains(&address));
         let is_same = |it: &Node| is_known && (it.started, &it.name) == (node.started, &node.name);
-        // Another of its addresses has answered.
+        // The node has responded at another of its addresses.
         let has_answered = |it: &Node| {
             it.silent.is_none() && node.address.is_some_and(|address| it.sources.contains(&address))
         };
@@ -224,7 +224,7 @@ fn with_port(mut address: SocketAddr, port: u16) -> SocketAddr {
     address
 }
 
-/// Nodes whose adverts are accepted, and what they say of their routers. The port is 0.
+/// The nodes whose adverts are accepted, with the routers that those describe. The port is 0.
 fn heard(status: &Status) -> BTreeMap<SocketAddr, Vec<Router>> {
     let mut nodes: BTreeMap<SocketAddr, Vec<Router>> = BTreeMap::new();
     let Some(snapshot) = &status.failover else { return nodes };
@@ -245,7 +245,7 @@ fn heard(status: &Status) -> BTreeMap<SocketAddr, Vec<Router>> {
     nodes
 }
 
-/// A virtual router on a node of which only adverts are known: only a MASTER sends them.
+/// A virtual router on a node that is known only from its adverts, which only a MASTER sends.
 fn of_adverts(instance: &Instance, peer: &Peer) -> Router {
     let is_master = instance.master.as_ref().is_some_and(|master| master.address == peer.address);
     Router {

@@ -17,7 +17,7 @@ const EARLIER: usize = 64;
 /// The smallest clock offset that is reported, in seconds. A node's summary may be cached for several seconds.
 pub(crate) const CLOCK_TOLERANCE: f64 = 60.0;
 
-/// The state that begins with an event.
+/// The state that an event starts, if it is a transition.
 fn change(record: &Record) -> Option<Period> {
     let state = match record.to.as_deref()? {
         "MASTER" => State::Master,
@@ -51,8 +51,7 @@ impl From<&Instance> for Brief {
 
 struct Brief(Router);
 
-/// This node in short.
-/// `past`: what its journals say.
+/// The summary of this node. `past` has the entries of its journals.
 pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
     let instances = || status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let failover = status.failover.as_ref().map(|snapshot| &snapshot.node.router_id);
@@ -80,7 +79,7 @@ fn announced(of: &Announcement) -> impl Iterator<Item = Announced> {
     })
 }
 
-/// An instance with its states, also those before the role started.
+/// The summary of an instance, including its states from before the role started.
 fn brief(instance: &Instance, past: &[Entry]) -> Router {
     let Brief(mut router) = instance.into();
     let first = router.states.first().map(|period| period.since).unwrap_or_default();
@@ -156,24 +155,24 @@ impl<'a> Row<'a> {
         self.cells.iter().flatten().filter_map(|router| router.state)
     }
 
-    /// One node has the address, and all others could take it.
+    /// Whether exactly one node has the address, and all others could take over.
     pub(crate) fn is_well(&self) -> bool {
         self.states().filter(|state| *state == State::Master).count() == 1
             && !self.states().any(|state| matches!(state, State::Fault | State::Init))
     }
 }
 
-/// Seconds after which two masters are no mere change of hands.
+/// Seconds after which two masters, or none, no longer count as a takeover in progress.
 const LASTING: f64 = 3.0;
 
-/// Whether what is known of a node comes from itself.
+/// Whether the summary of a node comes from its API, and not only from its adverts.
 pub(crate) fn has_answered(node: &Node) -> bool {
     node.silent.is_none() && !node.version.is_empty()
 }
 
-/// Addresses that no node announces. Of each single node that may be intended.
+/// Addresses that no node announces. A withdrawal on a single node may be intended.
 fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
-    // Who asks nobody knows nothing of the others.
+    // If no other node is queried, their announcements are unknown.
     if !nodes.iter().skip(1).any(|node| node.announcements.is_some() || node.silent.is_some()) {
         return Vec::new();
     }
@@ -201,7 +200,7 @@ fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     addresses.into_values().filter_map(problem).collect()
 }
 
-/// What only all nodes together show.
+/// The problems that only a comparison of all nodes reveals.
 pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     let mut found = unannounced(nodes, now);
     for row in Row::all(nodes) {
@@ -221,7 +220,7 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         });
         let is_known = row.cells.iter().all(|cell| cell.is_none_or(|it| it.state.is_some()));
         let problem = Problem { subject: row.router.name.clone(), since, ..Problem::default() };
-        // In FAULT a node hears no adverts: unless the others answer, it cannot know what they have.
+        // A node in FAULT ignores adverts, so it knows the state of the others only if they respond.
         let has_answered = |node: &Node| !node.version.is_empty();
         let is_alone = row.states().eq([State::Fault]) && !nodes.iter().skip(1).any(has_answered);
         if is_alone && is_known && !is_short {
@@ -312,7 +311,7 @@ mod tests {
         assert_eq!(found(&pair(Master, Backup, 10)), Vec::<String>::new());
         assert_eq!(found(&pair(Master, Master, 10)), ["lb1 and lb2 are MASTER at the same time"]);
         assert_eq!(found(&pair(Backup, Fault, 10)), ["no node has 198.51.100.100"]);
-        // An address changes hands: the nodes were asked one after the other.
+        // A takeover in progress: the nodes were queried at different times.
         assert_eq!(found(&pair(Master, Master, 99)), Vec::<String>::new());
         assert_eq!(found(&pair(Backup, Backup, 99)), Vec::<String>::new());
         // The other node may have it.
@@ -360,7 +359,7 @@ mod tests {
         other.routers[0].name = "web_backup".into();
         let nodes = [node("lb1", Some(State::Master), 10), other.clone()];
         assert_eq!(Row::all(&nodes).len(), 1);
-        // The same number on another network.
+        // The same VRID on another network.
         other.routers[0].address = "203.0.113.1".into();
         let nodes = [node("lb1", Some(State::Master), 10), other];
         assert_eq!(Row::all(&nodes).len(), 2);

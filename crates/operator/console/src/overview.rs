@@ -23,7 +23,7 @@ use crate::role::Console;
 use crate::traffic::Meter;
 use crate::{drift, nodes, problems, published, traffic};
 
-/// Traffic is noted at most so often, in seconds.
+/// The minimum interval between two traffic samples, in seconds.
 const SAMPLED: f64 = 0.9;
 /// Length of the graphs in seconds.
 const SHOWN: f64 = 300.0;
@@ -31,13 +31,13 @@ const SHOWN: f64 = 300.0;
 /// The pause before a new difference between nodes is checked again.
 const SETTLE: Duration = Duration::from_millis(200);
 
-/// No script, style or request but those of this server; no other page may contain this one.
+/// Allows scripts, styles and requests only from this server, and forbids embedding the page in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// What is kept between two looks.
+/// The state that is kept between two requests for the overview.
 #[derive(Default)]
 pub(crate) struct Overview {
     pub(crate) neighbours: Rc<Neighbours>,
@@ -45,9 +45,9 @@ pub(crate) struct Overview {
     /// The drift that the last comparison found: node, kind and details.
     differences: RefCell<Vec<(String, Kind, String)>>,
     meter: RefCell<Meter>,
-    /// The rates of the group while the page was watched.
+    /// The rates of the group while the page was open.
     samples: RefCell<VecDeque<Sample>>,
-    /// The last look found that a proxy has gone, and how.
+    /// The kind of problem if the last request found that a proxy had disappeared.
     misses_proxy: Cell<Option<Kind>>,
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::from_micros(u64::try_from(sys::clock::unix_now().as_micros()).unwrap_or_default())
 }
 
-/// This node for another one.
+/// This node's summary, for another node.
 pub(crate) async fn node(console: &Console) -> Result<Response, Problem> {
     let seen = console.link.status().await?;
     let traffic = console.overview.measure(&seen.status);
@@ -90,14 +90,14 @@ async fn here(console: &Console, status: &Status) -> Node {
     let mut past = console.recent.entries(&console.link).await;
     let missed = problems::of_lost_proxy(status, &past);
     if missed.is_some_and(|it| it.kind != console.overview.misses_proxy.get()) {
-        // It may have been stopped since the journal was read.
+        // The proxy may have been stopped since the journal was read.
         console.recent.forget();
         past = console.recent.entries(&console.link).await;
     }
     let mut here = nodes::here(status, &past, now());
     let lost = problems::of_lost_proxy(status, &past);
     console.overview.misses_proxy.set(lost.as_ref().and_then(|it| it.kind));
-    // After the way back. One of ours that has lost its socket has this name too, and so `LostProxy` stays.
+    // HAProxy replaces our proxy after a rollback. Ours has the same process name, so `LostProxy` is kept.
     let is_replaced = || status.proxies.is_empty() && sys::process::runs_here("haproxy");
     here.problems.extend(lost.filter(|it| it.kind != Some(Kind::StoppedProxy) || !is_replaced()));
     if status.proxies.iter().any(|proxy| !proxy.silent) {
@@ -116,7 +116,7 @@ pub(crate) async fn nodes(console: &Console, status: &Status) -> Nodes {
     compared(console, status, here).await
 }
 
-/// The same without the problems that only the journals show, because their disk may hang.
+/// Like [`nodes`], without the problems that only the journals show, because their disk may hang.
 pub(crate) async fn nodes_without_history(console: &Console, status: &Status) -> Nodes {
     let here = async || {
         let mut here = nodes::here(status, &[], now());
@@ -136,7 +136,7 @@ async fn with_others(
     let (here, mut nodes) = tokio::join!(here, console.overview.neighbours.nodes(status, &way));
     for node in &mut nodes {
         node.listed = node.address.is_some_and(|it| way.nodes.contains(&it));
-        // It may have failed before it was first asked for its summary.
+        // The node may have failed before its summary was first requested.
         if node.silent.is_some() && node.last_known.is_none() {
             let name = node.address.and_then(|it| console.peers.identity(it).1);
             node.name = name.filter(|it| !it.is_empty()).unwrap_or_else(|| node.name.clone());
@@ -148,7 +148,7 @@ async fn with_others(
 }
 
 /// All nodes with the problems between them. A new difference is checked a second time: the summary of the other node
-/// may be from the cache, or a command may be on its way there.
+/// may be from the cache, or a command may still be in transit.
 async fn compared(console: &Console, status: &Status, here: impl AsyncFn() -> Node) -> Nodes {
     let differences = |problems: &[overview::Problem]| {
         let all =
@@ -196,7 +196,7 @@ pub(crate) async fn check_successor(
     }
 }
 
-/// The page.
+/// `GET /`.
 pub(crate) async fn page(
     console: &Console,
     request: &Request,
@@ -255,7 +255,7 @@ fn html(status: u16, text: String) -> Response {
     answer
 }
 
-/// Why there is no page. A browser asks for the token then, as a password.
+/// The error page. After status 401, a browser prompts for the token as a password.
 pub(crate) fn refusal(request: &Request, problem: Problem) -> Response {
     let mut text = String::new();
     put!(
@@ -272,7 +272,7 @@ pub(crate) fn refusal(request: &Request, problem: Problem) -> Response {
         }
     );
     let mut answer = html(problem.status, text);
-    // The page's script asks for a token by itself.
+    // The page's script has its own prompt for a token.
     let bearer = request.head.get(b"authorization").is_some_and(|it| it.starts_with(b"Bearer "));
     if problem.status == 401 {
         let scheme = if bearer { "Bearer" } else { "Basic realm=\"Standfast\", charset=\"UTF-8\"" };
@@ -281,7 +281,7 @@ pub(crate) fn refusal(request: &Request, problem: Problem) -> Response {
     answer
 }
 
-/// A file of the page.
+/// A static file of the page.
 pub(crate) fn file(name: &str) -> Result<Response, Problem> {
     let (kind, text) = match name {
         "page.css" => ("text/css; charset=utf-8", include_str!("../page/page.css")),

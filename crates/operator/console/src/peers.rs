@@ -50,7 +50,7 @@ pub(crate) struct Peers {
     tasks: RefCell<Vec<JoinHandle<()>>>,
 }
 
-/// What the last exchange with an address has shown.
+/// The result of the last exchange with an address.
 #[derive(Clone, Default)]
 struct Peer {
     id: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) struct Offer {
     query: Option<Query>,
 }
 
-/// The response.
+/// The response of an exchange.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Answer {
     id: String,
@@ -117,7 +117,7 @@ impl Peers {
         !self.tasks.borrow().is_empty()
     }
 
-    /// The records of this node have changed.
+    /// Wakes the tasks after the records of this node have changed.
     pub(crate) fn sync_soon(&self) {
         self.wake.send_replace(false);
     }

@@ -16,16 +16,16 @@ use crate::page::html::plain;
 /// Number of servers that a problem names.
 const NAMED: usize = 3;
 
-/// For so many seconds the death of a worker is told.
+/// How long the crash of a worker is reported, in seconds.
 const CRASH_SHOWN_FOR: f64 = 600.0;
 
 /// Seconds after which a `peers` link counts as down. A peer that starts or reloads connects sooner.
 const PEER_GRACE: u32 = 5;
 
-/// What follows from a backend without a server.
+/// The consequence of a backend without a server.
 const TURNED_AWAY: &str = "clients are rejected (HTTP clients get status 503)";
 
-/// The subject of what concerns a whole proxy.
+/// The subject of problems that concern a whole proxy.
 pub const PROXY: &str = "haproxy";
 
 /// The problems of a node.
@@ -39,7 +39,7 @@ pub fn of(status: &Status, now: Timestamp) -> Vec<Problem> {
         balancer(balancing, &mut found);
     }
     found.extend(of_proxies(&status.proxies, now));
-    // Stable: those of one weight keep the order of the configuration.
+    // The sort is stable, so problems of equal weight keep the order of the configuration.
     found.arrange_by_key(|problem| problem.weight);
     found
 }
@@ -54,7 +54,7 @@ pub fn of_proxies(proxies: &[ProxyStatus], now: Timestamp) -> Vec<Problem> {
     found
 }
 
-/// Certificates that have expired, and are still shown to clients.
+/// Certificates that have expired, and are still served to clients.
 pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Problem> {
     let expired = |certificate: &ServedCertificate| {
         let until = u64::try_from(certificate.until).unwrap_or_default();
@@ -87,15 +87,15 @@ pub fn of_changed_files(changed: &ChangedFiles) -> Vec<Problem> {
     changed.map(problem).collect()
 }
 
-/// A proxy that ran since the machine booted, and cannot be reached though it was not stopped, or was stopped on a
-/// MASTER. `past`: what the journals say.
+/// A proxy that has run since the machine booted, and is either unreachable without having been stopped, or was stopped
+/// on a MASTER. `past` has the entries of the journals.
 pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
     let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
     let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
     let of_proxy = events().filter(|(it, _)| it.role == journal::PROXY && it.boot == present.boot);
     let mut kinds = of_proxy.map(|(_, event)| event.kind.as_str());
     let was_stopped = match kinds.next()? {
-        // Without a master, the process that writes the journal ends when the one that serves has died.
+        // Without a master, the journal writer stops when the serving process has died.
         STOPPED => kinds.next() != Some(DIED),
         last => last == STOPPING,
     };
@@ -119,7 +119,7 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
     })
 }
 
-/// A worker of the proxy that runs has died lately. The one in its place knows nothing of that.
+/// A recent crash of a worker of the running proxy. Only the journal has it: the new worker does not know of it.
 pub(crate) fn of_crashed_proxy(past: &[Entry], now: Timestamp) -> Option<Problem> {
     let events = past.iter().rev().filter(|it| it.role == journal::PROXY).filter_map(Entry::event);
     let death = events.take_while(|it| it.kind != "started").find(|it| it.kind == DIED)?;
@@ -137,7 +137,7 @@ fn problem(weight: Weight, subject: &str, what: impl Into<String>) -> Problem {
 }
 
 fn daemon(status: &Status, found: &mut Vec<Problem>) {
-    // Beside a proxy the daemon may run only for its page.
+    // Next to a proxy, the daemon may run only to serve the status page.
     if let Some(what) = status.daemon.idleness().filter(|_| status.proxies.is_empty()) {
         let command = "standfast check".to_owned();
         found.push(Problem { command, ..problem(Weight::Degraded, "", what) });
@@ -189,7 +189,7 @@ fn announcement(of: &Announcement, found: &mut Vec<Problem>) {
         let undo = format!("standfast handover {} --undo", of.name);
         (Weight::Intended, "withdrawn", "an operator withdrew it".to_owned(), undo)
     } else if of.state == Reach::Withdrawn {
-        // Whether other nodes serve, the routers know.
+        // Only the routers know whether other nodes serve the address.
         let why = of.faults.iter().chain(&of.waiting_for).cloned().collect::<Vec<_>>().join("; ");
         (Weight::Degraded, "not announced to the routers", why, explain)
     } else {
@@ -218,7 +218,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
                 remedy: detail.map(|it| format!("last result: {it}")).unwrap_or_default(),
                 command: explain.clone(),
                 since: Some(instance.since),
-                // Whether another node serves, only the nodes together show.
+                // Only a comparison of all nodes shows whether another one serves.
                 ..problem(
                     Weight::Degraded,
                     &instance.name,
@@ -344,7 +344,7 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
             _ => "is disabled",
         };
         found.push(Problem {
-            // With the protocol: without it, it means the virtual servers of TCP and of UDP.
+            // The name includes the protocol; otherwise it would select both the TCP and the UDP virtual server.
             command: format!("standfast server enable '{}' {}", of.name, word(&server.name)),
             since: server.ordered,
             ..problem(Weight::Intended, &of.name, format!("{} {what}", plain(&server.name)))
@@ -371,7 +371,7 @@ fn few_down(all: usize, names: &[&str]) -> String {
 fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
     if proxy.silent {
         found.push(Problem {
-            // For systemd such a proxy is `active (running)`.
+            // systemd shows such a proxy as `active (running)`.
             why: "the process exists, but is overloaded, hangs or was suspended (STAT T)"
                 .to_owned(),
             command: "ps -o pid,stat,pcpu,wchan,cmd -C haproxy".to_owned(),
@@ -476,10 +476,10 @@ fn outage(name: &str, outage: &Outage) -> Problem {
     }
 }
 
-/// What failed so many seconds ago fails now.
+/// A failure counts as current for this many seconds.
 const NOW: u32 = 60;
 
-/// Sessions that fail.
+/// Adds a problem for each notable kind of failed session.
 fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec<Problem>) {
     for it in failures {
         let Some(weight) = it.weight() else { continue };
@@ -495,7 +495,7 @@ fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec
 }
 
 fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
-    // Without a server that can be used, sessions end as if one had refused them: that is told below.
+    // Without a usable server, sessions end as if one had refused them. That is reported below.
     let is_own = |it: &&Failures| it.ended != "SC";
     let own: Vec<Failures> = backend.failures.iter().filter(is_own).cloned().collect();
     failing(&backend.name, &own, now, found);
@@ -526,7 +526,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
         }
         None => last.check.clone(),
     };
-    // An order outlasts reloads and may be forgotten: its end would end the outage.
+    // An override survives reloads and may be forgotten, and removing it would end the outage.
     let why =
         match backend.servers.iter().find(|it| !is_down(it) && !it.state.contains("resolution")) {
             Some(it) if backend.state == "DOWN" => {
@@ -586,13 +586,13 @@ fn withdrawn_server(backend: &Backend, server: &Server, now: Timestamp) -> Optio
     })
 }
 
-/// A backend without a server that takes clients, although no check fails: they are drained, in maintenance,
-/// weigh 0, or their names have no address.
+/// A backend without a usable server although no check fails: its servers are drained, in maintenance, have weight 0,
+/// or their names do not resolve.
 fn withdrawn(backend: &Backend) -> Option<Problem> {
     let first = backend.servers.first().filter(|_| backend.state == "DOWN")?;
     let nameless = backend.servers.iter().find(|it| it.state.contains("resolution"));
     let is_asked = backend.failures.iter().any(|it| it.ended == "SC" && it.last < NOW);
-    // A spare backend may be so for months.
+    // A spare backend may be in this state for months.
     let weight = if nameless.is_some() || is_asked { Weight::Outage } else { Weight::Intended };
     let server = nameless.unwrap_or(first);
     Some(Problem {
@@ -603,10 +603,10 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
     })
 }
 
-/// Asks a server what its check asked.
+/// A command that repeats a server's health check manually.
 fn by_hand(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
-        // The port may well be open. What the check sends is not published.
+        // The port may be open although the check fails, and the check's request is not published.
         _ if ["External", "Agent", "Layer7"].iter().any(|it| server.check.starts_with(it)) => {
             format!("standfast explain {}", backend.name)
         }

@@ -28,7 +28,7 @@ use crate::role::Console;
 /// How long a client waits for the disk. Other nodes wait 2 s for the whole response.
 const FILES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is kept between two requests.
+/// The state that is kept between two requests.
 #[derive(Default)]
 pub(crate) struct Published {
     /// The latest digests of the proxies: their totals, and the keyed items.

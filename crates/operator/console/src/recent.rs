@@ -1,6 +1,6 @@
 //! Collects recent failed and slow requests from the proxies of this node, and from the nodes of `api_node`.
 //!
-//! Other nodes are asked on the same path as clients use, and respond only for themselves.
+//! Other nodes are queried on the same path as clients use, and respond only for themselves.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::{history, replica, servers};
 const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for another node to respond. It is longer, so that the node can report a proxy that hangs.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The page's window in seconds, unless the reader has selected one for the timeline.
+/// The page's window in seconds, unless the user has selected one for the timeline.
 const PAGE_WINDOW: u64 = 3600;
 
 /// `GET /v1/requests/recent`.
@@ -58,7 +58,7 @@ pub(crate) async fn of_group(console: &Console, query: &Query, right: Right) -> 
     collect(console, query, right, others, &[]).await
 }
 
-/// What the page shows. `span` is that of its timeline, and `known` are the summaries of the nodes.
+/// The report for the page. `span` is the length of its timeline, and `known` has the summaries of the nodes.
 pub(crate) async fn for_page(
     console: &Console,
     span: Option<u64>,
@@ -71,7 +71,7 @@ pub(crate) async fn for_page(
     collect(console, &query, right, others, known).await
 }
 
-/// Asks this node and `others` at the same time. A node that `known` shows as silent is not asked.
+/// Queries this node and `others` concurrently. A node that `known` shows as unreachable is skipped.
 async fn collect(
     console: &Console,
     query: &Query,
@@ -106,7 +106,7 @@ async fn collect(
         report.nodes.iter_mut().for_each(|it| it.address = Some(address));
         reports.push(report);
     }
-    // Of a node with several addresses, the first report counts.
+    // If a node has several addresses, its first report counts.
     reports.arrange_by_key(|it| !it.has_records());
     report.extend(reports);
     if !right.sees_paths() {
@@ -129,7 +129,7 @@ async fn of_this_node(console: &Console, query: &Query, known: Option<&Node>) ->
     report
 }
 
-/// If the node's clock is far off, it is asked again for the same window by its own clock.
+/// If the node's clock is far off, the query is repeated with the window converted to that clock.
 async fn of_other_node(
     way: &QuerySettings,
     address: IpAddr,

@@ -1,5 +1,5 @@
-//! This node's copy of the overrides: changes it through a privileged process, and brings each change to the balancer.
-//! That process brings it to the proxies.
+//! This node's copy of the overrides. Changes go through a privileged process, which delivers them to the proxies. The
+//! console delivers them to the balancer.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,14 +28,14 @@ const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(8)
 /// While there are overrides, the store is read and delivered this often. That repairs a lost store and a clock step.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// What the console knows of the store.
+/// The console's cache of the override store.
 #[derive(Default)]
 pub(crate) struct Replica {
     /// The connection to the privileged process. The lock orders all changes.
     process: Mutex<Option<Connection>>,
     /// The last state, and when it was read.
     state: RefCell<Option<(Instant, Rc<State>)>>,
-    /// When the last request to the process ended, while that runs.
+    /// When the last request to the process ended, while the process is running.
     used: Cell<Option<Instant>>,
     /// Why the stored overrides are not in effect everywhere on this node.
     undelivered: RefCell<Option<Missed>>,
@@ -62,7 +62,7 @@ impl Replica {
         self.undelivered.borrow().clone()
     }
 
-    /// Whether the console has to stay, for a delivery or for the journal entry of an expiry.
+    /// Whether the console must keep running, for a delivery or for the journal entry of an expiry.
     pub(crate) fn has_work(&self) -> bool {
         self.undelivered.borrow().is_some() || self.next_expiry().is_some()
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::scope::Scope;
 
-/// The media type of most answers.
+/// The media type of most responses.
 pub(crate) const JSON: &str = "application/json";
 
 /// A request with its body.
@@ -17,7 +17,7 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) struct Request {
     pub(crate) head: Head,
     pub(crate) body: Vec<u8>,
-    /// Who sends it, for the journal.
+    /// The sender's name, for the journal.
     pub(crate) by: String,
     /// The servers that its sender may see and change.
     pub(crate) scope: Scope,
@@ -34,10 +34,7 @@ impl Request {
             .collect()
     }
 
-    /// The parameters of the query, of which only these are allowed.
-    ///
-    /// # Errors
-    /// There is another one.
+    /// The values of the `allowed` query parameters. Any other parameter is an error.
     pub(crate) fn parameters<const N: usize>(
         &self,
         allowed: [&str; N],
@@ -65,15 +62,12 @@ impl Request {
         pairs.map(|(name, value)| (decoded(name, true), decoded(value.unwrap_or_default(), true)))
     }
 
-    /// The body as a value; no body is an empty object.
-    ///
-    /// # Errors
-    /// The body is something else.
+    /// Parses the body as JSON. An empty body counts as an empty object.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         if self.body.is_empty() {
             return value(b"{}");
         }
-        // Forms of foreign pages can have other types only.
+        // A cross-site form cannot send this media type.
         let kind = self.head.get(b"content-type").unwrap_or_default();
         let kind = kind.split(|&byte| byte == b';').next().unwrap_or_default();
         if !kind.trim_ascii().eq_ignore_ascii_case(JSON.as_bytes()) {
@@ -91,7 +85,7 @@ fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     })
 }
 
-/// Text without percent-encoding. In a query, `+` is a space.
+/// Decodes percent-encoding. In a query, `+` is a space.
 fn decoded(text: &[u8], is_query: bool) -> Cow<'_, str> {
     if !text.iter().any(|byte| matches!(byte, b'%' | b'+')) {
         return String::from_utf8_lossy(text);
@@ -112,15 +106,15 @@ fn decoded(text: &[u8], is_query: bool) -> Cow<'_, str> {
     String::from_utf8_lossy(&out).into_owned().into()
 }
 
-/// An answer with its whole body.
+/// A response with its whole body.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) status: u16,
     /// The media type.
     pub(crate) kind: &'static str,
-    /// More fields of the head.
+    /// Additional headers.
     pub(crate) fields: Vec<(&'static str, String)>,
-    /// Shared, since many clients may ask for the same.
+    /// Shared, because many clients may get the same body.
     pub(crate) body: Rc<Vec<u8>>,
 }
 
@@ -129,7 +123,7 @@ impl Response {
         Self { status, kind, fields: Vec::new(), body }
     }
 
-    /// A JSON value.
+    /// A response with a JSON body.
     pub(crate) fn json(status: u16, value: &impl Serialize) -> Self {
         let mut body = serde_json::to_vec(value).unwrap_or_default();
         body.push(b'\n');
@@ -137,17 +131,17 @@ impl Response {
     }
 }
 
-/// Why a request is not carried out.
+/// An error response.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Problem {
     #[serde(skip)]
     pub(crate) status: u16,
-    /// What is wrong.
+    /// The error message.
     pub(crate) error: String,
-    /// What to do.
+    /// How to fix the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hint: Option<String>,
-    /// The methods of the path, if the request has another one.
+    /// The allowed methods, for status 405.
     #[serde(skip)]
     pub(crate) allow: Option<String>,
 }

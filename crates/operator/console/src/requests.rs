@@ -17,14 +17,14 @@ use crate::request::{Problem, Request};
 use crate::role::Console;
 use crate::server::Connection;
 
-/// Batches between proxies and a client. One that is slower misses requests, which its proxy counts.
+/// Batches queued between the proxies and a client. A slower client misses requests, which the proxy counts.
 const QUEUE: usize = 4;
-/// How often proxies are looked for that began meanwhile, such as the next one after a restart.
+/// The interval between scans for new proxies, such as the successor after a restart.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// A client that takes nothing may have stopped its terminal to read.
+/// Long, because a user may have paused the terminal to read.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What the parameters of a request choose.
+/// Parses the filter from the parameters of a request.
 pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
     let [frontend, backend, server, status, slower, path, client, condition, values] = request
         .parameters([
@@ -59,15 +59,15 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
     })
 }
 
-/// A client that sees requests.
+/// A client that follows requests.
 pub(crate) struct Tail {
     choice: Choice,
-    /// The proxies that have begun to tell.
+    /// The proxies that have started to stream.
     open: Vec<RequestStream>,
     place: FollowerSlot,
 }
 
-/// A proxy that tells requests: its process, and the connection to it.
+/// A proxy that streams requests: its process ID, and the connection to it.
 type RequestStream = (u32, ProxyConnection);
 
 impl Tail {
@@ -85,7 +85,7 @@ impl Tail {
     }
 }
 
-/// Has all proxies tell their requests, but those that do already.
+/// Subscribes to the requests of all proxies that are not in `known`.
 async fn connect(
     console: &Console,
     choice: &Choice,
@@ -102,11 +102,11 @@ async fn connect(
             None if refused.is_none() => {
                 refused = Some(Problem::new(503, "the proxy does not respond"));
             }
-            // It tells already, has gone, or is of another version.
+            // The proxy already streams, has exited, or has another version.
             _ => {}
         }
     }
-    // One proxy may have a frontend that another has not.
+    // A frontend may exist in only one of the proxies.
     match refused {
         Some(problem) if found.is_empty() && known.is_empty() => Err(problem),
         _ => Ok(found),
@@ -128,7 +128,7 @@ pub(crate) async fn stream(
     events::relay(client, batches, WRITE_TIMEOUT, text).await
 }
 
-/// Passes on what all proxies tell, also those that begin later, until the client has gone.
+/// Forwards the requests of all proxies, including those that start later, until the client disconnects.
 async fn follow(
     console: Rc<Console>,
     choice: Choice,

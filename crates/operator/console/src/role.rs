@@ -30,45 +30,42 @@ use crate::server::{self, Connections};
 use crate::settings;
 use crate::transport::ClientTls;
 
-/// It ends when nobody has been connected for so long.
+/// The process exits after this time without a connection.
 const IDLE: Duration = Duration::from_secs(180);
 
-/// What all connections share.
+/// The state that all connections and tasks share.
 pub(crate) struct Console {
     pub(crate) link: Link,
     pub(crate) tokens: RefCell<Vec<Token>>,
-    /// Wakes those who follow something when a reload has brought its tokens.
+    /// Wakes streaming connections when a reload has replaced the tokens.
     pub(crate) new_tokens: Notify,
-    /// What TCP clients must speak.
+    /// Whether TCP clients must use TLS.
     pub(crate) tls: RefCell<ClientTls>,
-    /// How other nodes are asked.
+    /// How other nodes are queried.
     pub(crate) way: RefCell<QuerySettings>,
-    /// What the page shows beside the state.
+    /// The data of the status page that the daemon's status lacks.
     pub(crate) overview: Overview,
     /// This node's overrides.
     pub(crate) replica: Replica,
-    /// The nodes with which they are exchanged.
+    /// The nodes with which overrides are exchanged.
     pub(crate) peers: Peers,
     /// Held while a server command is checked and stored.
     pub(crate) commands: Mutex<()>,
-    /// What the journals say.
+    /// The latest journal entries.
     pub(crate) recent: Recent,
-    /// The daemon's user, who may change things as root may.
+    /// The daemon's user, who has the same rights as root.
     pub(crate) owner: u32,
-    /// Numbers of connections.
+    /// The open connections.
     pub(crate) served: Connections,
     /// Numbers of clients that follow events: on the unix socket, and over TCP.
     pub(crate) followers: [Rc<Cell<usize>>; 2],
 }
 
-/// Runs the role until nobody needs it, or it is told to stop.
-///
-/// # Errors
-/// The event loop failed.
+/// Runs the role until it is idle or receives a stop command.
 pub fn run(inherited: Inherited) -> io::Result<()> {
     let Inherited { launch, configuration, channel, .. } = inherited;
     if launch.release {
-        // It leaves nothing behind.
+        // The console has no resources to release.
         return Ok(());
     }
     let link = Link::new(control::link::Link::new(channel.try_clone()?));
@@ -107,7 +104,7 @@ async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io
     let mut listeners = listen(&frame, console);
     tokio::task::spawn_local(replica::maintain(Rc::clone(console)));
     peers::start(console, is_in_group);
-    // Not in the log: it starts and ends with its clients.
+    // The start is not logged, because the process starts and exits with its clients.
     frame.send(&FromRole::Ready);
     let mut idle_at = Instant::now() + IDLE;
     loop {

@@ -24,7 +24,7 @@ use crate::{
     drain_relay, handover, health, history, metrics, overview, peers, recent, requests, servers,
 };
 
-/// What a path does.
+/// The handler of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Endpoint {
     Health,
@@ -60,7 +60,7 @@ enum Endpoint {
     PageFile,
 }
 
-/// A method and a path; `{name}` stands for any part.
+/// A method and a path; `{name}` matches any segment.
 struct Route(&'static str, &'static str, Right, Endpoint);
 
 const ROUTES: &[Route] = &[
@@ -100,11 +100,11 @@ const ROUTES: &[Route] = &[
     Route("GET", "/page/{name}", Right::Health, Endpoint::PageFile),
 ];
 
-/// The description of this API.
+/// The OpenAPI description.
 const DESCRIPTION: &str = include_str!("../../../../docs/openapi.json");
 
 impl Route {
-    /// The named part of a path of this route.
+    /// If the path matches this route, its `{name}` segment, if any.
     fn named<'p>(&self, path: &'p [Cow<'_, str>]) -> Option<Option<&'p str>> {
         let mut named = None;
         let mut parts = self.1.split('/').skip(1);
@@ -119,17 +119,16 @@ impl Route {
     }
 }
 
-/// What follows a request.
+/// The result of handling a request.
 pub(crate) enum Reaction {
-    /// An answer with its whole body.
     Response(Response),
-    /// Events, until the client has enough.
+    /// A stream of events, until the client disconnects.
     Follow(Follower),
-    /// Requests of proxies, likewise.
+    /// A stream of the proxies' requests, until the client disconnects.
     Tail(Box<Tail>),
 }
 
-/// Carries out a request.
+/// Handles a request, and turns an error into a response.
 pub(crate) async fn react(console: &Rc<Console>, client: Client, request: &Request) -> Reaction {
     carry_out(console, client, request).await.unwrap_or_else(|problem| {
         let is_page = request.head.path() == b"/";
@@ -141,7 +140,7 @@ pub(crate) async fn react(console: &Rc<Console>, client: Client, request: &Reque
     })
 }
 
-/// The route of a request, and the part of its path that is a name.
+/// The route of a request, and the `{name}` segment of its path.
 fn route<'p>(
     method: &[u8],
     path: &'p [Cow<'_, str>],
@@ -365,7 +364,7 @@ async fn carry_out(
     Ok(Reaction::Response(answer))
 }
 
-/// No settings.
+/// A request body without fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Empty {}
@@ -428,7 +427,7 @@ async fn all_servers(console: &Rc<Console>, request: &Request) -> Result<AllServ
     }
 }
 
-/// What selects the events of a name.
+/// The filter for the events of a name.
 async fn filter(console: &Console, name: Option<&str>) -> Result<Filter, Problem> {
     let Some(name) = name else { return Ok(Filter::default()) };
     let seen = console.link.status().await?;
@@ -498,7 +497,6 @@ mod tests {
         assert_eq!((problem.status, problem.allow.as_deref()), (405, Some("GET, PUT")));
     }
 
-    /// The description has every route, and no other.
     #[test]
     fn the_description_has_these_paths() {
         let text: serde_json::Value = serde_json::from_str(DESCRIPTION).unwrap();

@@ -28,16 +28,16 @@ use crate::{events, requests};
 const REQUEST: Duration = Duration::from_secs(10);
 /// How long a connection waits for its next request.
 const WAITING: Duration = Duration::from_secs(15);
-/// Time for a client to take [`PIECE`] bytes.
+/// Time for a client to accept [`WRITE_CHUNK`] bytes.
 pub(crate) const WRITING: Duration = Duration::from_secs(10);
-/// How long a refused client may go on sending.
+/// How long a refused client may continue to send.
 const LINGERING: Duration = Duration::from_secs(1);
 /// Bytes that are written at once.
 const PIECE: usize = 64 << 10;
-/// Maximum length of a body. The longest order has names of two servers.
+/// Maximum length of a body. The longest command has the names of two servers.
 const MAX_BODY: usize = 16 << 10;
 
-/// The present connections.
+/// The open connections.
 #[derive(Debug)]
 pub(crate) struct Connections {
     local: RefCell<Slots<AbortHandle>>,
@@ -54,7 +54,7 @@ impl Default for Connections {
 }
 
 impl Connections {
-    /// Whether nobody has been connected for so long.
+    /// Whether no client has been connected for this time.
     pub(crate) fn none_since(&self, time: Duration) -> bool {
         let is_empty = self.local.borrow().is_empty() && self.remote.borrow().is_empty();
         is_empty && self.last.get().elapsed() >= time
@@ -68,7 +68,7 @@ impl Connections {
     }
 }
 
-/// A client's place, until this is dropped.
+/// Holds a client's slot until it is dropped.
 struct SlotGuard {
     console: Rc<Console>,
     client: Client,
@@ -76,7 +76,7 @@ struct SlotGuard {
 }
 
 impl SlotGuard {
-    /// Takes a slot, and ends the connection that has to give way. Returns `None` if there is no slot.
+    /// Takes a slot, and closes the connection that it evicts. Returns `None` if there is no slot.
     fn take(console: &Rc<Console>, client: Client, from: Option<IpAddr>) -> Option<Self> {
         let (number, gives_way) = console.served.of(client).take(from)?;
         if let Some(other) = gives_way {
@@ -96,7 +96,7 @@ impl SlotGuard {
         self.console.served.of(self.client).set_asks(self.number, asks);
     }
 
-    /// What a request of this client may do now.
+    /// The current right of a request from this client.
     fn right(&self, head: &Head) -> Option<Right> {
         access::right(self.client, head, &self.console.tokens.borrow()).ok()
     }
@@ -156,9 +156,9 @@ pub(crate) async fn accept_remote(listener: TcpListener, console: Rc<Console>) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                // Events are small and must not wait for each other.
+                // Events are small and must not be delayed by Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
-                // A socket of both families shows 127.0.0.1 as ::ffff:127.0.0.1.
+                // A dual-stack socket shows 127.0.0.1 as ::ffff:127.0.0.1.
                 let from = from.ip().to_canonical();
                 let here = stream.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
                 let is_loopback = here && from.is_loopback();
@@ -177,7 +177,7 @@ pub(crate) async fn accept_remote(listener: TcpListener, console: Rc<Console>) {
     }
 }
 
-/// Probably out of file descriptors: let some clients finish.
+/// Pauses after a failed accept. File descriptors have probably run out, so some clients must finish first.
 async fn pause(error: &io::Error) {
     log::debug!("the API cannot accept a connection: {error}");
     sleep(Duration::from_millis(100)).await;
@@ -222,17 +222,17 @@ async fn refuse_remote(stream: TcpStream, problem: Problem) -> io::Result<()> {
 pub(crate) struct Connection {
     pub(crate) stream: Box<dyn Stream>,
     is_plain_tcp: bool,
-    /// Who it is, for the journal.
+    /// The client's name, for the journal.
     by: String,
-    /// What came and is not used yet.
+    /// Bytes that were received and are not parsed yet.
     input: Vec<u8>,
 }
 
-/// Why there is no request.
+/// Why no request could be read.
 enum Missing {
-    /// The client has gone.
+    /// The client has disconnected.
     Gone,
-    /// It is answered, and the connection closed.
+    /// The client gets this error, and the connection is closed.
     Refused(Problem),
 }
 
@@ -283,23 +283,24 @@ impl Connection {
             // A node authenticates for each request, so a replaced token stops working at once.
             let keep_alive = keep_alive && !is_node;
             access::identify(seat.client, &mut request, &console.tokens.borrow());
-            // We stood still, and it has told of a failure: nobody expects an order to be carried out now.
+            // The client gave up while this process was stalled and has reported a failure, so the command must not
+            // run.
             if matches!(request.head.method(), b"POST" | b"PUT") && self.stream.has_hung_up() {
-                // Strangers must not fill the log.
+                // Other clients must not be able to fill the log.
                 if matches!(seat.client, Client::Local { is_owner: true }) {
                     log::warn!("command not executed: {} disconnected while waiting", self.by);
                 }
                 return Ok(());
             }
-            // Anybody may ask for health: who sends requests ahead is never between two of them. A wrong token is
-            // refused without a wait.
+            // Health checks need no token, so an anonymous client that pipelines requests would always be busy: only
+            // its first request counts. A wrong token is refused without delay.
             let is_known =
                 matches!(seat.client, Client::Local { .. }) || request.head.has(b"authorization");
             seat.set_asks(std::mem::take(&mut is_first) || is_known);
             let right = seat.right(&request.head);
             let is_allowed = || seat.right(&request.head) >= right;
             let reaction = routes::react(console, seat.client, &request).await;
-            // One that takes no answer gives way too. Those who follow something have a limit of their own.
+            // A client that does not read its response can be evicted too. Streaming clients have their own limit.
             seat.set_asks(!matches!(reaction, Reaction::Response(_)));
             match reaction {
                 Reaction::Response(answer) => {
@@ -367,11 +368,11 @@ impl Connection {
         Ok((request, parsed.keep_alive && !parsed.upgrade))
     }
 
-    /// Answers a request that is not read to its end, and closes.
+    /// Sends an error for a request that was not read completely, and closes the connection.
     async fn refuse(&mut self, problem: Problem) -> io::Result<()> {
         self.write(&problem.into(), false, false).await?;
         timeout(WRITING, self.stream.shutdown()).await??;
-        // A connection that closes before everything is read loses the answer on its way.
+        // Closing with unread input resets the connection, and the response may be lost.
         let mut rest = [0; 4096];
         let read_on = async {
             for _ in 0..MAX_BODY {
@@ -401,7 +402,7 @@ impl Connection {
             head.add(b"connection", b"close");
         }
         let body = if is_head { &[][..] } else { &answer.body };
-        // Small answers are one packet.
+        // A small response fits into one packet.
         let (first, rest) = body.split_at(body.len().min(PIECE));
         let mut text = Vec::with_capacity(first.len() + 512);
         write_head(&head, &mut text);
@@ -414,19 +415,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes the head of an answer.
+    /// Writes the head of a response.
     pub(crate) async fn begin(&mut self, head: &Head) -> io::Result<()> {
         let mut text = Vec::new();
         write_head(head, &mut text);
         self.put(&text).await
     }
 
-    /// Writes some bytes, if the client takes them in time.
+    /// Writes bytes within [`WRITE_TIMEOUT`].
     pub(crate) async fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.put_within(bytes, WRITING).await
     }
 
-    /// The same, with another timeout.
+    /// Writes bytes within `time`.
     pub(crate) async fn put_within(&mut self, bytes: &[u8], time: Duration) -> io::Result<()> {
         let write = async {
             self.stream.write_all(bytes).await?;
@@ -436,7 +437,7 @@ impl Connection {
     }
 }
 
-/// The words beside a status.
+/// The reason phrase of a status.
 fn reason(status: u16) -> &'static [u8] {
     match status {
         200 => b"OK",

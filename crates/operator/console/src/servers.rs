@@ -32,7 +32,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node that hangs delays a command by this time before it takes effect anywhere.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a node that is known to be unreachable.
+/// The survey's timeout for a node that is known to be unreachable.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A query for the servers of a node.
@@ -208,14 +208,14 @@ async fn explain(console: &Console, refusal: Refusal, here: &NodeServers) -> Pro
         .unwrap_or_else(|| refused(refusal))
 }
 
-/// Refuses names that mean no real server, with a list of the existing ones.
+/// Refuses names that match no real server, with a list of the existing ones.
 pub(crate) async fn find_real_servers(
     console: &Console,
     virtual_server: &str,
     real_server: &str,
 ) -> Result<(), Problem> {
     let seen = console.link.status().await?;
-    // Without a balancer the request itself fails, and says why.
+    // Without a balancer the request itself fails with the reason.
     let Some(balancing) = &seen.status.balancing else { return Ok(()) };
     let unknown = |reason| Problem::new(404, reason);
     let servers = balancing.virtual_servers_called(virtual_server).map_err(unknown)?;

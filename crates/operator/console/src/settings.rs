@@ -1,4 +1,4 @@
-//! What follows from the role's settings: TLS for TCP clients, and how to query other nodes.
+//! Derives from the role's settings the TLS mode for TCP clients, and how to query other nodes.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use crate::node_client::QuerySettings;
 use crate::node_tls::NodeTokens;
 use crate::transport::ClientTls;
 
-/// What TCP clients must speak.
+/// Whether TCP clients must use TLS, and with which certificate.
 pub(crate) fn client_tls(settings: &ApiSettings) -> ClientTls {
     let Some(tls) = &settings.tls else { return ClientTls::Off };
     let pem = &tls.pem;
@@ -26,7 +26,7 @@ pub(crate) fn is_in_group(settings: &ApiSettings) -> bool {
     !settings.nodes.is_empty() && settings.tokens.iter().any(|it| it.kind == TokenKind::Write)
 }
 
-/// How other nodes are asked: as this one could be, with a token that all have.
+/// How other nodes are queried: on the same port and with the same tokens as this one.
 pub(crate) fn for_queries(settings: &ApiSettings) -> QuerySettings {
     let port = settings.listen.iter().find(|address| !address.ip().is_loopback());
     let token = |kind| settings.tokens.iter().find(|it| it.kind == kind)?.secret.clone();

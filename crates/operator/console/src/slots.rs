@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-/// Maximum number of connections over each way: those who flood one do not keep root from the other.
+/// Maximum number of connections per transport, so that a flood over TCP does not lock root out of the unix socket.
 const MOST: usize = 64;
 /// Maximum number of connections from one address.
 const MOST_OF_ONE: usize = 32;
 
-/// The places, of those who have waited longest first. `T` ends the connection.
+/// The occupied slots, longest waiting first. `T` is the handle that closes a connection.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     taken: Vec<Slot<T>>,
@@ -19,7 +19,7 @@ pub(crate) struct Slots<T> {
 struct Slot<T> {
     number: u64,
     from: Option<IpAddr>,
-    /// Its request has come, and is being answered.
+    /// A request has arrived and is being handled.
     asks: bool,
     end: Option<T>,
 }
@@ -31,8 +31,8 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// Takes a place for a new client. Returns its number, and whose connection has to be ended for that;
-    /// `None`: nobody has to give way to it.
+    /// Takes a slot for a new client. Returns its number, and the handle of the connection that it evicts, if any.
+    /// `None`: all slots are taken, and none can be evicted.
     pub(crate) fn take(&mut self, from: Option<IpAddr>) -> Option<(u64, Option<T>)> {
         let mut gives_way = None;
         if self.taken.len() >= MOST || self.share(from) >= MOST_OF_ONE {
@@ -44,12 +44,12 @@ impl<T> Slots<T> {
         Some((self.last, gives_way))
     }
 
-    /// Number of places that an address has.
+    /// Number of slots that an address occupies.
     fn share(&self, from: Option<IpAddr>) -> usize {
         self.taken.iter().filter(|place| from.is_some() && place.from == from).count()
     }
 
-    /// The place that goes to a client from this address. Those who flood take each other's, and none of a health check.
+    /// The slot to evict for a client from this address. Flooding clients evict each other, and never a health check.
     fn weakest(&self, from: Option<IpAddr>) -> Option<usize> {
         let own = self.share(from);
         let shares = self.taken.iter().map(|place| (place, self.share(place.from))).enumerate();
@@ -57,20 +57,20 @@ impl<T> Slots<T> {
             let is_equal = place.from == from || *share >= own && own < MOST_OF_ONE;
             *share > own + 1 || is_equal && !place.asks
         });
-        // Of those who ask the latest: the first one fetches the state for all.
+        // Among busy connections the newest is evicted, because the oldest one fetches the state for all.
         let rank = |place: &Slot<T>, at: usize| if place.asks { 2 * MOST - at } else { at };
         let weakest = may_go.min_by_key(|(at, (place, share))| (Reverse(*share), rank(place, *at)));
         weakest.map(|(at, _)| at)
     }
 
-    /// Sets what ends a connection.
+    /// Sets the handle that closes a connection.
     pub(crate) fn set_end(&mut self, number: u64, end: T) {
         if let Some(place) = self.taken.iter_mut().find(|place| place.number == number) {
             place.end = Some(end);
         }
     }
 
-    /// A request has come, or is answered.
+    /// Records that a request has arrived, or has been handled.
     pub(crate) fn set_asks(&mut self, number: u64, asks: bool) {
         if let Some(at) = self.taken.iter().position(|place| place.number == number) {
             let place = self.taken.remove(at);
@@ -78,7 +78,7 @@ impl<T> Slots<T> {
         }
     }
 
-    /// A connection has ended.
+    /// Frees the slot of a closed connection.
     pub(crate) fn leave(&mut self, number: u64) {
         self.taken.retain(|place| place.number != number);
     }
@@ -92,7 +92,7 @@ impl<T> Slots<T> {
 mod tests {
     use super::*;
 
-    /// Places with clients that say nothing, numbered from 1, each from an address of its own.
+    /// Slots with idle clients, numbered from 1, each from its own address.
     fn stalled(count: u8) -> Slots<u64> {
         let mut slots = Slots::default();
         for last in 0..count {
@@ -129,7 +129,7 @@ mod tests {
             slots.set_asks(number.into(), true);
         }
         assert_eq!(slots.take(from(9)), Some((65, Some(64))));
-        // Its request is still on the way.
+        // The new client's request has not arrived yet.
         assert_eq!([0, 1].map(|last| slots.take(from(last))), [None, None]);
         assert_eq!(slots.take(from(2)), Some((66, Some(63))));
     }

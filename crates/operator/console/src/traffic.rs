@@ -1,6 +1,6 @@
 //! Turns this node's counters into rates, and adds up the rates of the group. No I/O.
 //!
-//! Counters are read only when a client asks, so a node that is not watched pays nothing.
+//! Counters are read only on request, so this costs nothing while no client is connected.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,7 +16,7 @@ pub(crate) const LONGEST: f64 = 15.0;
 /// The number of services whose rates a node publishes.
 const SERVICES: usize = 20;
 
-/// Measures between two readings.
+/// Computes rates from consecutive readings.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     last: Option<Reading>,

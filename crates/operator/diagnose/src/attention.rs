@@ -7,15 +7,15 @@ use control::snapshot::{Duplicate, Instance, MasterReason, Peer, Snapshot, State
 use control::{Record, Timestamp, span};
 use sorting::Arrange as _;
 
-/// What is wrong when this node hears another MASTER.
+/// The message when this node detects another MASTER.
 const TWO_MASTERS: &str = "two nodes are MASTER";
 
-/// A tracked object that changes so often in ten minutes flaps.
+/// A tracked object is flapping if it changes this often in ten minutes.
 const FLAPS: usize = 4;
 /// The least time without a change that ends flapping, in seconds.
 const STEADY: f64 = 60.0;
 
-/// What is wrong with all instances. What concerns several is told once.
+/// The problems of all instances. A problem that concerns several is reported once.
 pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
     let (mut of_node, mut of_instances) = (of_node(snapshot), Vec::new());
     for instance in &snapshot.instances {
@@ -33,7 +33,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
     of_node
 }
 
-/// What is wrong with an instance now, and what was in the last minutes.
+/// The problems of an instance, now and in the last minutes.
 pub fn of(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     let mut found = own(instance, snapshot);
     found.extend(of_node(snapshot));
@@ -62,7 +62,7 @@ fn problem(weight: Weight, subject: &str, what: &str) -> Problem {
     Problem { weight, subject: subject.to_owned(), what: what.to_owned(), ..Problem::default() }
 }
 
-/// What is wrong with the whole machine, or has happened to it.
+/// The current and recent problems of the whole machine.
 fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
     let unfit = (!snapshot.unfit.is_empty()).then(|| Problem {
         kind: Some(Kind::Unfit),
@@ -83,7 +83,7 @@ fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
     unfit.into_iter().chain(snapshot.mishaps.iter().map(of)).collect()
 }
 
-/// The firewall of this machine.
+/// Rules of this machine's firewall that drop adverts.
 fn barriers(instance: &Instance, found: &mut Vec<Problem>) {
     found.extend(instance.barriers.iter().map(|barrier| Problem {
         why: barrier.consequence.clone(),
@@ -181,8 +181,8 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
     });
 }
 
-/// A member of a sync group that hears no master. Alone it would be a second MASTER, which is noticed; so it stays
-/// BACKUP, and its network is missed only when the group takes over.
+/// A member of a sync group that receives no adverts. On its own it would become a second MASTER, which is detected. In
+/// a group it stays BACKUP, so the broken network would show only when the group takes over.
 fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let (Some(group), State::Backup, State::Master) =
         (&instance.group, instance.state, instance.wanted)
@@ -192,10 +192,10 @@ fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let now = snapshot.time;
     let heard_ago = instance.master.as_ref().and_then(|master| master.heard_ago);
     let silent = heard_ago.unwrap_or_else(|| instance.since.until(now));
-    // Members miss a master one after the other, and the group waits for the slowest.
+    // The members time out one after the other, and the group waits for the slowest.
     let members = snapshot.instances.iter().filter(|it| it.group == instance.group);
     let slowest = members.map(|it| it.master_down).fold(instance.master_down, f64::max);
-    // Rejected adverts are told of as such.
+    // Rejected adverts are reported separately.
     if silent <= slowest * 2.0 || !instance.rejected.is_empty() {
         return;
     }
@@ -212,10 +212,10 @@ fn before(now: Timestamp, seconds: f64) -> Option<Timestamp> {
     Some(Timestamp::from_micros(now.micros.saturating_sub((seconds * 1e6) as u64)))
 }
 
-/// What was put back or heard so long ago is forgotten, in seconds.
+/// Repairs and adverts older than this many seconds are ignored.
 const LATELY: f64 = 600.0;
 
-/// Addresses, routes and rules that others remove.
+/// Addresses, routes and rules that other programs remove.
 fn taken_away(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
     let is_it = |record: &&Record| record.kind == REMOVED && record.time.until(now) < LATELY;
     let mut events = instance.history.iter().filter(is_it);
@@ -268,8 +268,8 @@ fn flapping(tracker: &Tracker, now: Timestamp) -> Problem {
     }
 }
 
-/// Nodes of the same priority: whoever has the higher address wins. A BACKUP is silent, so its MASTER
-/// never hears that this was mended there: only adverts count that came lately, and under our present file.
+/// Nodes with the same priority, of which the higher address wins. A BACKUP sends no adverts, so the MASTER never
+/// learns of a fix there. Only recent adverts count, received under the current configuration.
 fn equals(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let own = instance.priority.base;
     if instance.settings.nopreempt || own != instance.priority.effective {

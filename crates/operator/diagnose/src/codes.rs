@@ -107,7 +107,7 @@ pub struct Both;
 /// A finding about several files.
 pub type Finding = findings::Finding<Both>;
 
-/// Neither of the original programs knows the other's file: they never complain.
+/// Keepalived and HAProxy do not read each other's file, so neither reports these findings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unnoticed;
 

@@ -9,7 +9,7 @@
 //!
 //!  two configurations ────────► sections, lines ► the lines that differ, for `nodes` and `standfast plan`
 //!
-//!  host snapshot ─────────────► machine ► complaints: the problem, its effect, the command that fixes it
+//!  host snapshot ─────────────► machine ► findings: the problem, its effect, the command that fixes it
 //! ```
 #![forbid(unsafe_code)]
 

@@ -13,60 +13,52 @@ use keepalived_conf::model::{Address, Instance, Model};
 use crate::codes::{Finding, Node};
 use crate::watched::{Watched, watched};
 
-/// Names by which a proxy runs.
+/// Process and service names of a proxy.
 const PROXIES: [&str; 3] = ["haproxy", "standfast", "standfast-proxy"];
-/// Goes with each proposal of `track_proxy`: the files are checked before a migration too.
+/// Accompanies each suggestion of `track_proxy`, because the files are also checked before a migration.
 const OWN_ONLY: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with the \
      original HAProxy it causes FAULT";
-/// So many places are shown beside the first one.
+/// Maximum number of further locations or addresses in a finding.
 const MORE: usize = 3;
 
-/// What keepalived.conf says.
+/// A loaded keepalived.conf.
 #[derive(Clone, Copy, Debug)]
 pub struct Failover<'a> {
-    /// Its text.
     pub sources: &'a SourceMap,
-    /// What the text means.
     pub model: &'a Model,
 }
 
-/// What haproxy.cfg says.
+/// A loaded haproxy.cfg.
 #[derive(Clone, Copy, Debug)]
 pub struct Proxy<'a> {
-    /// Its text.
     pub sources: &'a SourceMap,
-    /// What the text means.
     pub config: &'a Config,
 }
 
 /// The files of one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Files<'a> {
-    /// keepalived.conf
     pub failover: Failover<'a>,
-    /// haproxy.cfg
     pub proxy: Proxy<'a>,
 }
 
-/// What is known of the machine that the files are for.
+/// Facts about the machine that the files are for.
 #[derive(Clone, Copy, Default)]
 pub struct Surroundings<'a> {
-    /// Whether it has an address; `None`: it is another machine.
+    /// Tests whether the machine has an address; `None`: the files are for another machine.
     pub has: Option<&'a dyn Fn(IpAddr) -> bool>,
-    /// HAProxy itself is installed, and the system refuses to listen on addresses that are not there.
+    /// HAProxy itself is installed, and `ip_nonlocal_bind` is off.
     pub refuses_absent: bool,
 }
 
 /// Findings, and the text of all files that they point into.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// All files.
     pub sources: SourceMap,
-    /// What does not fit together.
     pub findings: Vec<Finding>,
 }
 
-/// Looks at the files of a node together. What is wrong with each by itself is not repeated.
+/// Checks the files of a node against each other. Findings about a single file are not repeated.
 #[must_use]
 pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Report {
     let mut sources = SourceMap::new();
@@ -93,14 +85,14 @@ pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Report {
 struct Subject<'a> {
     model: &'a Model,
     config: &'a Config,
-    /// Where the text of keepalived.conf went.
+    /// The offset of keepalived.conf in the joined sources.
     failover: Shift,
-    /// Where that of haproxy.cfg went.
+    /// The offset of haproxy.cfg in the joined sources.
     proxy: Shift,
     around: Surroundings<'a>,
 }
 
-/// A place where clients come in.
+/// One address of a `bind` line.
 #[derive(Clone, Copy)]
 struct Listener<'a> {
     bind: &'a Bind,
@@ -108,7 +100,7 @@ struct Listener<'a> {
 }
 
 impl Listener<'_> {
-    /// Whether it takes what is sent to this address.
+    /// Whether it accepts connections to this address.
     fn serves(&self, ip: IpAddr) -> bool {
         let own = self.address.ip();
         let other_family = own.is_ipv6() && ip.is_ipv4() && self.bind.v6_only != Some(true);
@@ -138,7 +130,7 @@ impl<'a> Subject<'a> {
         self.model.virtual_addresses()
     }
 
-    /// Whether only the MASTER has it. Each node has an announced address.
+    /// Whether only the MASTER has this address. An announced address is on every node.
     fn moves(&self, ip: IpAddr) -> bool {
         self.model.vrrp.iter().flat_map(Instance::all_addresses).any(|address| address.ip() == ip)
     }
@@ -147,7 +139,7 @@ impl<'a> Subject<'a> {
         self.addresses().any(|address| address.ip() == ip)
     }
 
-    /// Whether the kernel spreads its traffic, or may.
+    /// Whether IPVS balances the traffic of this address, or may.
     fn is_balanced(&self, ip: IpAddr) -> bool {
         let groups = &self.model.virtual_server_groups;
         self.model.virtual_servers.iter().any(|server| match &server.service {
@@ -179,7 +171,7 @@ impl<'a> Subject<'a> {
             0 => format!("the proxy does not listen on the virtual IP {ip}"),
             more => format!("the proxy does not listen on the virtual IP {ip} and {more} more"),
         };
-        // Where it serves another one, this one may be a gateway, or another program's.
+        // If the proxy serves another virtual IP, this one may be a gateway or belong to another program.
         let some = self.addresses().any(|it| is_served(it.ip()));
         let mut finding = if some {
             Finding::advice(Node::Unserved, message)
@@ -196,7 +188,7 @@ impl<'a> Subject<'a> {
         )));
     }
 
-    /// Addresses of `bind` lines that nobody will ever have here.
+    /// Addresses of `bind` lines that this machine will never have.
     fn nowhere(&self, sources: &SourceMap, found: &mut Vec<Finding>) {
         let Some(has) = self.around.has else { return };
         let mut told: Vec<IpAddr> = Vec::new();
@@ -235,7 +227,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// HAProxy does not start on a BACKUP without help.
+    /// HAProxy does not start on a BACKUP without `ip_nonlocal_bind` or `transparent`.
     fn absent_on_backup(&self, found: &mut Vec<Finding>) {
         if !self.around.refuses_absent {
             return;
@@ -245,7 +237,7 @@ impl<'a> Subject<'a> {
         let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
         let message = format!("on a BACKUP, HAProxy cannot listen on {}", address.ip());
         found.push(
-            // Who runs Standfast's proxy may have HAProxy installed all the same.
+            // Only advice: HAProxy may be installed although Standfast's proxy is used.
             Finding::advice(Node::NeedsNonlocal, message)
                 .at(self.proxy.span(bind.span), "only the MASTER has this address")
                 .help(format!(
@@ -267,7 +259,7 @@ impl<'a> Subject<'a> {
         names.sort_unstable();
         names.dedup();
         let scripts: Vec<_> = names.iter().filter_map(|name| self.model.script(name)).collect();
-        // What nobody can know counts as watching.
+        // A tracker whose purpose is unknown is assumed to track the proxy.
         let mut is_watched = others;
         let mut elsewhere: Option<(Span, String, String)> = None;
         for script in &scripts {
@@ -351,12 +343,12 @@ impl<'a> Subject<'a> {
                 _ => it.kind.is_backend(),
             });
             if let Some(section) = sections.find(|it| *it.name == *name) {
-                // Servers on the node itself are down for this node alone.
+                // Servers on the node itself fail only for this node.
                 let shared = section
                     .servers
                     .iter()
                     .any(|it| !matches!(it.address.host, Host::Ip(ip) if ip.is_loopback()));
-                // An announcement knows no weights.
+                // An `announce_instance` has no weights.
                 let mut announced =
                     self.model.announcements.iter().flat_map(|it| &it.tracks.proxies);
                 let may_weigh = announced.all(|it| it.name.span != tracked.name.span);
@@ -384,7 +376,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// A script that asks a port of this machine.
+    /// Checks a script that connects to a port of this machine.
     fn asked_port(
         &self,
         script: &str,
@@ -415,7 +407,7 @@ impl<'a> Subject<'a> {
         if self.listeners().filter(opens).any(|it| asked.iter().any(|ip| it.serves(*ip))) {
             return None;
         }
-        // A web server beside the proxy.
+        // The script may check a local backend server.
         let mut servers = self.sections().flat_map(|it| &it.servers);
         let is_server = |ip: IpAddr, own: Port| ip.is_loopback() && own == Port::Fixed(port);
         if servers.any(|it| match it.address.host {
@@ -439,7 +431,7 @@ impl<'a> Subject<'a> {
         Some(finding)
     }
 
-    /// Stick tables that die with the node.
+    /// Stick tables that are lost when the node fails.
     fn sticking(&self, found: &mut Vec<Finding>) {
         for section in self.sections() {
             let Some(rule) = section.stick_rules.first() else { continue };
@@ -448,7 +440,7 @@ impl<'a> Subject<'a> {
                 .as_ref()
                 .map_or(Some(section), |name| self.sections().find(|it| *it.name == **name));
             let alone = table.and_then(|it| it.stick_table.as_ref());
-            // One server that takes all connections is found again without a table.
+            // With a single server, clients need no table to reach it again.
             if alone.is_none_or(|it| it.peers.is_some()) || section.servers.len() < 2 {
                 continue;
             }

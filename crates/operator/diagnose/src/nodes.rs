@@ -13,8 +13,8 @@ use keepalived_conf::model::Model;
 use crate::codes::{Finding, Group};
 use crate::node::{Proxy, Report, endpoints};
 
-/// Compares each node with the first. `failover` has what is known of their keepalived.conf: an address that
-/// is no virtual IP may well be there on one node only.
+/// Compares each node with the first. `failover` has the available models of their keepalived.conf: an address that is
+/// not a virtual IP may exist on one node only.
 #[must_use]
 pub fn compare(proxies: &[Proxy<'_>], failover: &[&Model]) -> Report {
     let mut sources = SourceMap::new();
@@ -56,7 +56,7 @@ impl<'a> Side<'a> {
         self.config.proxies.iter().map(|it| &**it).filter(|it| !it.disabled)
     }
 
-    /// By address and port, where clients of the group come in.
+    /// The listeners for the clients of the group, by address and port.
     fn shared(&self, virtual_ips: &[IpAddr]) -> BTreeMap<SocketAddr, &'a Bind> {
         let binds = self.enabled().flat_map(|it| &it.binds);
         let all = binds.flat_map(|bind| endpoints(bind).map(move |address| (address, bind)));
@@ -71,7 +71,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Whether one of the listeners takes what is sent to this address.
+/// The listener that accepts connections to this address, if any.
 fn served<'a>(by: &BTreeMap<SocketAddr, &'a Bind>, wanted: SocketAddr) -> Option<&'a Bind> {
     by.iter()
         .find(|(address, bind)| {
@@ -91,7 +91,7 @@ impl Pair<'_> {
         let other = self.other.shared(self.virtual_ips);
         for (has, (side, lacks)) in [(&one, (self.one, &other)), (&other, (self.other, &one))] {
             for (address, bind) in has {
-                // One that listens everywhere needs the other to do so for the shared addresses only.
+                // A wildcard listener needs a counterpart only for the shared addresses.
                 let asked: Vec<SocketAddr> = match address.ip().is_unspecified() {
                     true if !self.virtual_ips.is_empty() => {
                         let same = |ip: &&IpAddr| ip.is_ipv4() == address.is_ipv4();
@@ -124,7 +124,7 @@ impl Pair<'_> {
         }
     }
 
-    /// Frontends and backends of one name.
+    /// Compares frontends and backends of the same name.
     fn sections(&self, found: &mut Vec<Finding>) {
         for (side, there) in [(self.one, self.other), (self.other, self.one)] {
             // A frontend and a backend may have the same name.
@@ -207,7 +207,7 @@ impl Pair<'_> {
     fn servers(&self, one: &Section, other: &Section, found: &mut Vec<Finding>) {
         let both = [(self.one, one, self.other, other), (self.other, other, self.one, one)];
         for (here, list, there, twins) in both {
-            // Nodes may prefer their own copy and have that of the other in reserve.
+            // Each node may prefer its local server, and use that of the other as a backup.
             let mut counted = list.servers.iter().filter(|it| !it.disabled && !it.backup);
             let Some(server) = counted.find(|it| !has_address(twins, it)) else { continue };
             let namesake = twins.servers.iter().find(|it| it.name == server.name);
@@ -290,7 +290,7 @@ fn has_address(section: &Section, wanted: &Server) -> bool {
     let is_local = |address: &Address| matches!(address.host, Host::Ip(ip) if ip.is_loopback());
     section.servers.iter().filter(|it| !it.disabled).any(|it| {
         let (a, b) = (&it.address, &wanted.address);
-        // What a name meant at the start may differ from node to node.
+        // A name may have resolved to different addresses on the nodes.
         let same_host = match (&a.host, &b.host) {
             (Host::Name(one, _), Host::Name(other, _)) => one == other,
             (one, other) => one == other,

@@ -39,7 +39,7 @@ const ACCESS: &[&str] = &["stats admin", "stats auth", "stats http-request", "st
 const VERDICTS: &[&str] =
     &["accept", "allow", "auth", "auth-request", "deny", "reject", "silent-drop", "tarpit"];
 
-/// The findings about the rules of two nodes. The shifts lead to their spans in the joined sources.
+/// The findings about the rules of two nodes. The shifts map their spans into the joined sources.
 pub(crate) fn compare(nodes: [(&Config, Shift); 2]) -> Vec<Finding> {
     let [(one, _), (other, _)] = nodes;
     let own = own_words(one, other);

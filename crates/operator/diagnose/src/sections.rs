@@ -76,7 +76,6 @@ const REPLACING: &[&str] = &[
 /// Sections by their type and name, such as `backend app`. Sections with the same first line are joined.
 pub type Sections<'a> = BTreeMap<String, Section<'a>>;
 
-/// One section.
 #[derive(Clone, Debug)]
 pub struct Section<'a> {
     /// Its first line.
@@ -189,7 +188,8 @@ impl<'a> Section<'a> {
                 difference,
             }));
         }
-        // The order decides which backup server is used, where a hash leads, and which `default-server` applies.
+        // The order decides which backup server is used, which server a hash selects, and which `default-server`
+        // applies.
         let servers = |section: &Self| -> Vec<&'a Line> {
             let is_server = |it: &&Line| {
                 matches!(first_word(&it.text), "server" | "server-template" | "default-server")
@@ -216,7 +216,6 @@ pub struct GroupDifference<'a> {
     pub sizes: [usize; 2],
     /// Whether their order counts.
     pub is_ordered: bool,
-    /// What differs.
     pub difference: Difference<'a>,
 }
 

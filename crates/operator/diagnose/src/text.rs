@@ -17,7 +17,7 @@ pub mod drain;
 /// Number of events that `explain` shows.
 const HISTORY_SHOWN: usize = 12;
 
-/// Who is master, for an instance that takes no part in elections.
+/// Shown as the master of an instance that takes no part in elections.
 pub const NOT_LISTENING: &str = "unknown: adverts are ignored in this state";
 
 /// The overview: one line per instance, then all problems. `local_time` formats a time as
@@ -83,7 +83,7 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
             paragraph(&mut out, "", &format!("{}: {text}", i.name));
         }
     }
-    // Those that nobody has configured are told of as what they do, in the line of the takeover.
+    // Implicit sessions that are up appear in the takeover line instead.
     for session in snapshot.sessions.iter().filter(|it| it.name.is_some() || it.state != "Up") {
         paragraph(&mut out, "", &bfd(session, snapshot.time));
     }
@@ -109,7 +109,7 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
         trouble(&mut out, problem, snapshot.time);
     }
     announcements::status(&mut out, snapshot);
-    // What has no weight stands in the line of the FAULT. Of a script that line lacks the reason.
+    // A tracker without a weight appears in the FAULT line, but for a script that line lacks the reason.
     let fails =
         |t: &&Tracker| t.kind == "script" && t.state == "down" || snapshot.lowers_a_priority(t);
     for Tracker { kind, name, since, detail, stopped, .. } in snapshot.trackers.iter().filter(fails)
@@ -140,7 +140,7 @@ fn bfd(session: &Session, now: Timestamp) -> String {
     text
 }
 
-/// What the death of a master would cost, once for all instances for which that is the same.
+/// Writes the takeover time after a master fails, in one line for all instances with the same time.
 fn takeovers(out: &mut String, instances: &[Instance]) {
     let mut times: Vec<(String, Vec<&str>)> = Vec::new();
     for (i, takeover) in instances.iter().filter_map(|i| Some((i, i.takeover.as_ref()?))) {
@@ -276,7 +276,7 @@ pub fn explain(
     Some(out)
 }
 
-/// A sync group is as it is because of its members.
+/// Explains a sync group through its members.
 fn explain_group(
     snapshot: &Snapshot,
     name: &str,
@@ -307,7 +307,7 @@ fn takeover_text(takeover: &Takeover) -> String {
     }
 }
 
-/// The last events, with their causes. `what` says what happened.
+/// The last events, with their causes. `what` describes an event.
 fn history<'a>(
     out: &mut String,
     records: impl Iterator<Item = &'a Record>,
@@ -352,19 +352,19 @@ fn master_now(i: &Instance) -> String {
     }
 }
 
-/// What to check or do: rows of an explanation. Who reads it has asked for an explanation already.
+/// Writes the remedy and the command as rows of an explanation. A command that is `standfast explain` is omitted.
 pub fn what_to_do(out: &mut String, problem: &Problem) {
     let mut label = "what to do";
     if !problem.remedy.is_empty() {
         wrap(out, std::mem::take(&mut label), &problem.remedy);
     }
     if !problem.command.is_empty() && !problem.command.starts_with("standfast explain") {
-        // It is copied as a whole: no line breaks.
+        // No line breaks, so that the command can be copied.
         let _ = writeln!(out, "  {label:LABEL$}{}", problem.command);
     }
 }
 
-/// What is wrong, since when and why, in one sentence. `name`: who reads it knows that this is about it.
+/// Describes a problem, its duration and its cause in one sentence. The subject is omitted if it equals `name`.
 pub fn sentence(problem: &Problem, name: &str, now: Timestamp) -> String {
     let mut text = String::new();
     if problem.subject != name && !problem.subject.is_empty() {
@@ -380,12 +380,12 @@ pub fn sentence(problem: &Problem, name: &str, now: Timestamp) -> String {
     text
 }
 
-/// A problem in the overview.
+/// Writes a problem for the overview.
 pub fn trouble(out: &mut String, problem: &Problem, now: Timestamp) {
     paragraph(out, "! ", &sentence(problem, "", now));
     paragraph(out, "  ", &problem.remedy);
     if !problem.command.is_empty() && problem.remedy.is_empty() {
-        // It is copied as a whole: no line breaks.
+        // No line breaks, so that the command can be copied.
         let _ = writeln!(out, "  > {}", problem.command);
     }
 }
@@ -454,7 +454,7 @@ fn rows(out: &mut String, label: &str, texts: impl Iterator<Item = String>) {
     }
 }
 
-/// Wrapped text behind a mark of two characters; nothing if the text is empty.
+/// Wrapped text after a prefix of two characters; nothing if the text is empty.
 fn paragraph(out: &mut String, mark: &str, text: &str) {
     if !text.is_empty() {
         out.push_str(mark);
@@ -467,7 +467,7 @@ pub(crate) fn fill(out: &mut String, indent: usize, text: &str) {
     fill_from(out, indent, indent, text);
 }
 
-/// The same, where the first line begins in another `column`.
+/// Like [`fill`], but the first line starts at `column`.
 pub(crate) fn fill_from(out: &mut String, mut column: usize, indent: usize, text: &str) {
     let mut first = true;
     for word in text.split_whitespace() {

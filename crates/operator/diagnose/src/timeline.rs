@@ -15,12 +15,12 @@ use control::journal::Entry;
 use control::{Record, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What of the journals is wanted.
+/// Selects events from the journals.
 #[derive(Clone, Debug, Default)]
 pub struct Choice {
-    /// Only events from then on.
+    /// Only events at or after this time.
     pub since: Option<Timestamp>,
-    /// Only events until then.
+    /// Only events at or before this time.
     pub until: Option<Timestamp>,
     /// Only incidents that concern this instance, group or server.
     pub name: Option<String>,
@@ -28,16 +28,16 @@ pub struct Choice {
     pub details: bool,
 }
 
-/// The events of all nodes in one order.
+/// The events of all nodes on one time axis.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Timeline {
     /// The nodes, in the order of the journals.
     pub nodes: Vec<String>,
     /// How the clocks of nodes differ from that of the first one, where this was found.
     pub clocks: Vec<ClockDifference>,
-    /// What happened, oldest first.
+    /// Oldest first.
     pub incidents: Vec<Incident>,
-    /// Number of older events that are not here, because there were too many.
+    /// Number of older events that were dropped, because there were too many.
     #[serde(default)]
     pub left_out: u64,
     /// Why events are missing from journals of a later format version.
@@ -45,14 +45,13 @@ pub struct Timeline {
     pub errors: Vec<String>,
 }
 
-/// What the clock of a node differs from that of the first node. The times of its events are corrected.
+/// The offset of a node's clock from that of the first node. The times of its events are corrected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClockDifference {
-    /// The node.
     pub node: String,
     /// Seconds that its clock is ahead; negative: behind.
     pub ahead: f64,
-    /// Number of adverts that show it: sent by one node, and heard by the other.
+    /// Number of adverts that show the offset: sent by one node, and received by the other.
     pub adverts: usize,
 }
 
@@ -61,14 +60,13 @@ pub struct ClockDifference {
 pub struct Incident {
     /// The most likely cause, then what followed in the order of time. Not empty.
     pub events: Vec<Moment>,
-    /// How often the same happened again soon after.
+    /// How often the incident was repeated soon afterwards.
     #[serde(default)]
     pub again: usize,
-    /// The end of the last time.
+    /// The end of the last repetition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Timestamp>,
-    /// Number of further events that were like these: of a thousand servers that went down together some are
-    /// named.
+    /// Number of similar events that are omitted, as when a thousand servers go down together.
     #[serde(default)]
     pub alike: usize,
 }
@@ -76,11 +74,9 @@ pub struct Incident {
 /// An event and its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Moment {
-    /// When, by the clock of the first node.
+    /// The time by the clock of the first node.
     pub at: Timestamp,
-    /// The node.
     pub node: String,
-    /// The role.
     pub role: String,
     /// How often it happened since the last one of its kind.
     pub repeated: u64,
@@ -89,7 +85,7 @@ pub struct Moment {
 }
 
 impl Timeline {
-    /// Puts journals in order. Entries of a role stand as they were written.
+    /// Builds a timeline from journals. The entries of each role must be in the order in which they were written.
     pub fn of(entries: Vec<Entry>, choice: &Choice) -> Self {
         let mut nodes: Vec<String> = Vec::new();
         for entry in &entries {

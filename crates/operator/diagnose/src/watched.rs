@@ -2,26 +2,25 @@
 
 use std::net::IpAddr;
 
-/// What a command asks after.
+/// What a command checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watched {
     /// Whether a program of this name runs.
     Program(String),
     /// Whether a process runs this file, under whatever name.
     File(String),
-    /// Whether somebody answers at a port.
+    /// Whether a port accepts connections.
     Port {
-        /// The address; `None`: this machine by its name.
+        /// `None`: `localhost`.
         ip: Option<IpAddr>,
-        /// The port.
         port: u16,
     },
 }
 
-/// What the words of a command look at; `None`: that cannot be told, as for a script of one's own.
+/// What a command line checks. `None`: unknown, as for a custom script.
 #[must_use]
 pub fn watched(words: &[String]) -> Option<Watched> {
-    // `sh -c '…'` and what a page told to write without it come to the same.
+    // Splitting the joined words treats commands with and without `sh -c '…'` alike.
     let text = words.join(" ");
     let signs =
         |c: char| c.is_whitespace() || matches!(c, ';' | '|' | '&' | '(' | ')' | '\'' | '"' | '`');
@@ -76,7 +75,7 @@ fn look(word: &str, rest: &[&str]) -> Option<Watched> {
     }
 }
 
-/// An address, or this machine.
+/// Parses an IP address, or `localhost` as `Some(None)`.
 fn host(word: &str) -> Option<Option<IpAddr>> {
     if word == "localhost" {
         return Some(None);

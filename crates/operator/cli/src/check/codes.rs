@@ -13,7 +13,7 @@ fn all() -> impl Iterator<Item = CodeInfo> {
         .chain(diagnose::Code::all().map(diagnose::Code::info))
 }
 
-/// What a code means, found by identifier or name; `None`: it is none.
+/// The explanation of a code, found by identifier or name. `None`: there is no such code.
 pub(crate) fn explained(word: &str) -> Option<String> {
     let same =
         |it: &CodeInfo| it.id.eq_ignore_ascii_case(word) || it.name.eq_ignore_ascii_case(word);

@@ -18,14 +18,14 @@ use sorting::Arrange as _;
 
 use crate::cli::offline::FixOptions;
 
-/// Exit status when there is something to write, and it was not.
+/// Exit status when there are fixes that were not written.
 const NOT_WRITTEN: u8 = 1;
-/// One change may show what another hid; so often is looked again.
+/// The maximum number of passes. One fix may reveal further findings.
 const ROUNDS: usize = 10;
-/// Unchanged lines round each difference.
+/// Unchanged lines around each difference.
 const CONTEXT: usize = 2;
 
-/// Shows and writes the changes. `Err`: the exit status if the check should not go on.
+/// Shows and writes the changes. `Err`: the exit status if the check should not continue.
 pub(super) fn run(
     look: impl Fn() -> Vec<Checked>,
     texts: &Texts,
@@ -68,7 +68,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Applies what findings propose to the texts, not to the files. Returns the original of each that changed.
+/// Applies the suggested fixes to the texts in memory. Returns the original of each text that changed.
 fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc<String>> {
     let mut originals = BTreeMap::new();
     let mut known: Vec<Vec<u8>> = Vec::new();
@@ -87,12 +87,12 @@ fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathB
         }
         let mut changed = false;
         for (path, (before, edits)) in plan.files {
-            // Places are those of the text as it was understood: a file in Latin-1 or the like is left alone.
+            // Spans refer to the decoded text, so a file in another encoding, such as Latin-1, is skipped.
             if texts.text(&path).as_deref() != Some(before.as_bytes()) {
                 continue;
             }
             let after = apply(&before, edits);
-            // Two findings that undo each other would go on for ever.
+            // Two fixes that undo each other would loop forever.
             if known.contains(&after) {
                 continue;
             }
@@ -111,7 +111,7 @@ fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathB
 
 type Edit = (Range<usize>, String);
 
-/// Changes that do not touch each other, by file.
+/// Edits that do not overlap, by file.
 #[derive(Default)]
 struct Plan {
     files: BTreeMap<PathBuf, (Arc<String>, Vec<Edit>)>,
@@ -121,7 +121,7 @@ impl Plan {
     fn gather<L: Language>(&mut self, findings: &[Finding<L>], sources: &SourceMap) {
         for finding in findings.iter().filter(|finding| !finding.is_guess) {
             let edits: Vec<_> = finding.edits().collect();
-            // What a definition stands for may be right elsewhere.
+            // The text comes from a `$NAME` definition, which may be correct in its other uses.
             if edits.iter().any(|it| it.span.trail != TrailId::NONE) {
                 continue;
             }
@@ -130,7 +130,7 @@ impl Plan {
                 (sources.file(edit.span.file).path().to_owned(), (range, edit.replacement.clone()))
             };
             let edits: Vec<(PathBuf, Edit)> = edits.iter().map(|it| place(it)).collect();
-            // All of them, or none.
+            // The edits of a finding are applied together or not at all.
             if edits.iter().any(|(path, edit)| self.collides(path, edit)) {
                 continue;
             }
@@ -170,7 +170,7 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
     out
 }
 
-/// What changes, with stars for passwords.
+/// The diff of a file, with passwords masked.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     let (before, after) = (shown::<diagnose::Both>(before), shown::<diagnose::Both>(after));
     let [old, new] = [&before, &after].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
@@ -193,7 +193,7 @@ fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     text.lines().map(paint).collect::<String>() + "\n"
 }
 
-/// What the changes mean for the daemon: it has ignored a misspelt line so far, and so may the other nodes.
+/// How the fixes change the daemon's behaviour: it has ignored a misspelt line so far, and other nodes may still do so.
 fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
     let mut out = String::new();
     for (before, after) in before.iter().zip(after) {
@@ -210,7 +210,7 @@ fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
     out
 }
 
-/// Asks, if there is somebody to ask.
+/// Asks for confirmation. Without a terminal, the answer is no.
 fn confirm() -> bool {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         eprintln!(
@@ -226,7 +226,7 @@ fn confirm() -> bool {
     read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
-/// Replaces a file at once; owner, mode and access control list stay.
+/// Replaces a file atomically, and keeps its owner, mode and access control list.
 fn write(path: &Path, before: &[u8], after: &[u8]) -> std::io::Result<()> {
     let other = |reason: &str| Err(std::io::Error::other(reason.to_owned()));
     let Ok(real) = path.canonicalize() else { return other("not a regular file") };
@@ -245,12 +245,12 @@ mod tests {
 
     use super::*;
 
-    /// What `--fix` makes of a keepalived.conf.
+    /// A keepalived.conf after `--fix`.
     fn fixed(text: &str) -> String {
         with_effects(text).0
     }
 
-    /// The same, and what it says of the effects.
+    /// The fixed text, and the report of its effects.
     fn with_effects(text: &str) -> (String, String) {
         let path = PathBuf::from("/k.conf");
         let texts = Texts::default();

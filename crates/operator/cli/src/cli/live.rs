@@ -58,10 +58,8 @@ pub(crate) struct TailOptions {
 }
 
 impl TailOptions {
-    /// What `--since` selects; `None` without that option.
-    ///
-    /// # Errors
-    /// Another option needs details that are not kept.
+    /// The query for `--since`; `None` without that option. It is an error if another option needs details that are not
+    /// kept.
     pub(crate) fn recent(&self) -> Option<Result<Query, String>> {
         let since = self.since?;
         let live_only = [

@@ -92,7 +92,7 @@ pub(crate) struct Terms {
     pub(crate) force: bool,
 }
 
-/// The nodes to ask, and the form of the output.
+/// The nodes to query, and the output format.
 #[derive(Debug, Args)]
 pub(crate) struct Scope {
     /// Only on this node, not on the whole group

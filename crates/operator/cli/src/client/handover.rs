@@ -55,7 +55,7 @@ fn wait_until_free(
     let mut shown: Option<(u64, Instant)> = None;
     loop {
         let status: Status = match api.read("/v1/status") {
-            // Its routes have gone with it.
+            // The daemon's routes were removed when it exited.
             Err(error) if error.nobody_listens() => {
                 return Ok(format!("the daemon has exited: this node is free of {name}\n"));
             }

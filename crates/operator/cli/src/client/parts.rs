@@ -14,13 +14,13 @@ pub(super) fn explain(
     local_time: &dyn Fn(Timestamp) -> String,
 ) -> Option<String> {
     let mut out = String::new();
-    // One that has been replaced checks no servers, and gets no orders.
+    // A replaced proxy checks no servers and receives no commands.
     let is_replaced = |it: &ProxyStatus| it.stopping && proxies.iter().any(|other| !other.stopping);
     for proxy in proxies.iter().filter(|it| !is_replaced(it)) {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
         let problems = console::problems::of(&only, now);
         let usual = usual_failures(proxy);
-        // Of what is wrong with the whole proxy, everybody is told.
+        // Problems of the whole proxy are shown for each of its parts.
         let mut tell = |head: String, names: &[String]| {
             out.push_str(&head);
             out.push('\n');
@@ -83,7 +83,7 @@ pub(super) fn explain(
     (!out.is_empty()).then_some(out)
 }
 
-/// Failures that a healthy site has too, each with its subject. Who asks may be after just these.
+/// Failures that also occur on a healthy site, each with its subject. The user may be looking for exactly these.
 fn usual_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
     let mut found = Vec::new();
     let mut add = |subject: &str, all: &[Failures]| {

@@ -26,7 +26,7 @@ pub(crate) fn recent(api: &Api, query: &Query, local: bool, look: Look) -> Resul
     if look.json { pretty(&report) } else { Ok(text(&report, look.colour, &clock)) }
 }
 
-/// Asks the daemon or, if none runs, the proxies.
+/// Queries the daemon or, if none is running, the proxies.
 fn fetch(api: &Api, query: &Query, local: bool) -> Result<Report, Error> {
     match api.read(&format!("/v1/requests/recent?{}&local={local}", query.parameters(encoded))) {
         Err(error) if error.nobody_listens() => {

@@ -166,9 +166,6 @@ fn suggest(name: &str, known: &BTreeSet<String>) -> String {
 }
 
 /// Parses a weight; `default` is the configured one.
-///
-/// # Errors
-/// A sentence.
 pub(crate) fn weight(text: &str) -> Result<Option<u32>, String> {
     match text.parse::<i32>() {
         _ if text == "default" => Ok(None),

@@ -13,9 +13,8 @@ use super::{Api, Error, proxies};
 /// How requests are printed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Look {
-    /// One JSON value a line.
+    /// One JSON value per line.
     pub(crate) json: bool,
-    /// With colours.
     pub(crate) colour: bool,
 }
 
@@ -58,7 +57,7 @@ pub(crate) fn tail(
     }
 }
 
-/// A choice as the parameters of a target.
+/// Encodes the filter as query parameters.
 fn parameters(choice: &Choice) -> String {
     let slower = choice.slower_than_ms.map(|time| time.to_string());
     let all = [
@@ -76,7 +75,7 @@ fn parameters(choice: &Choice) -> String {
     given.map(|(name, value)| format!("{name}={}", encoded(value))).collect::<Vec<_>>().join("&")
 }
 
-/// A request in words, and how it ended unless all went well.
+/// The line for a request, followed by its termination state unless it ended normally.
 fn line(passed: &Passed, colour: bool) -> String {
     let Passed { termination: state, backend, server, .. } = passed;
     let mut text = request_line(passed, colour);
@@ -126,7 +125,7 @@ pub(super) fn request_line(passed: &Passed, colour: bool) -> String {
     )
 }
 
-/// Where the time went: what took a notable part of it.
+/// The phases that took a notable share of the total time.
 fn phases(spent: &Spent) -> String {
     let Spent { client, queue, connect, server, transfer, total } = *spent;
     let all = [
@@ -141,7 +140,7 @@ fn phases(spent: &Spent) -> String {
     if told.is_empty() { "no delay".to_owned() } else { told.join(", ") }
 }
 
-/// Milliseconds for people: `345 ms`, `5.02 s`, `75 s`, `62 min`.
+/// Milliseconds in readable form: `345 ms`, `5.02 s`, `75 s`, `62 min`.
 pub(super) fn time(milliseconds: u64) -> String {
     match milliseconds {
         0..1000 => format!("{milliseconds} ms"),

@@ -24,25 +24,24 @@ use self::picture::View;
 use self::screen::{Key, Screen};
 use super::{Api, Error, pretty, proxies};
 
-/// Time between two looks.
+/// The interval between two samples.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Figures of this age are called old. The console waits much longer for a role that hangs.
+/// Figures of this age are marked as stale. The console waits much longer for a role that hangs.
 const OLD: Duration = Duration::from_secs(3);
-/// Looks that figures are made of: rates are those of the last seconds.
+/// Number of samples that are kept, so that rates cover the last few seconds.
 const KEPT: usize = 6;
 
-/// How it is shown.
+/// The output options.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shown {
-    /// As JSON, once.
+    /// Print JSON once.
     pub(crate) json: bool,
-    /// As text, once.
+    /// Print text once.
     pub(crate) once: bool,
-    /// With colours.
     pub(crate) colour: bool,
 }
 
-/// Shows everything until somebody quits, or once.
+/// Shows the view until the user quits, or prints it once.
 pub(crate) fn top(api: &Api, shown: Shown) -> Result<String, Error> {
     if !shown.json && !shown.once && screen::is_possible() {
         return watch(api, shown.colour).map(|()| String::new());
@@ -63,7 +62,7 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     let mut screen = Screen::open()?;
     let (sender, looks) = sync_channel(1);
     let asked = api.clone();
-    // A node that does not answer must not hold up the keys.
+    // A node that does not respond must not block keyboard input.
     thread::spawn(move || {
         loop {
             thread::sleep(PAUSE);
@@ -126,7 +125,7 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     }
 }
 
-/// A picture that stands still must not pass for the present.
+/// The warning for stale figures, so that a frozen view is not mistaken for the current state.
 fn lateness(waited: Duration) -> Option<String> {
     (waited >= OLD)
         .then(|| format!("no response for {} s; a process may be hung", waited.as_secs()))
@@ -136,7 +135,7 @@ fn has_daemon(sample: &Sample) -> bool {
     sample.status.daemon.started > Timestamp::default()
 }
 
-/// A machine whose daemon has ended must not look like one that has only a proxy.
+/// Reports a daemon that has exited, so that the machine does not look like one with only a proxy.
 fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
     *was_seen |= runs;
     (*was_seen && !runs).then(|| Problem {
@@ -147,7 +146,7 @@ fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
     })
 }
 
-/// The state of everything, now.
+/// Takes a sample of the current state.
 fn look(api: &Api) -> Result<Sample, Error> {
     let (status, nodes) = match api.read::<Status>("/v1/status") {
         Ok(status) => (status, api.read::<Nodes>("/v1/nodes")?),
@@ -160,7 +159,7 @@ fn look(api: &Api) -> Result<Sample, Error> {
     Ok(Sample { at: Instant::now(), time: now(), status, nodes })
 }
 
-/// A machine on which only the proxy runs.
+/// The state of a machine on which only the proxy runs.
 fn alone(proxies: Vec<control::proxy::ProxyStatus>) -> (Status, Nodes) {
     let status = Status { proxies, ..Status::default() };
     let (name, problems) = (sys::users::host_name(), console::problems::of(&status, now()));

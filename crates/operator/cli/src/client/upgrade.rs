@@ -8,12 +8,12 @@ use serde_json::json;
 
 use super::{Error, Target};
 
-/// The installed program reads the configuration twice: to try it, and to run.
+/// The installed program reads the configuration twice: to test it, and to run.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Time between two questions whether it runs.
+/// The interval between polls for the new version.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Upgrades, and waits until all roles of the new program work.
+/// Upgrades, and waits until all roles of the new program are running.
 pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     let api = target.api()?;
     let before = api.read::<Status>("/v1/status")?.daemon;
@@ -29,11 +29,11 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
                 )));
             }
         }
-        // The process that answers ends with the old program.
+        // The console exits with the old program, possibly before it responds.
         Err(Error::Io(_)) => {}
         Err(other) => return Err(other),
     }
-    // Not `read`: after a question that was cut off, that waits for a successor even if the daemon has stopped.
+    // Not `read`: after an interrupted request, that waits for a successor even if the daemon has stopped.
     let state = || {
         let answer = api.ask("GET", "/v1/status", None::<&()>, TIMEOUT);
         answer.and_then(|it| it.value::<Status>(&[200])).map(|status| status.daemon)

@@ -13,15 +13,15 @@ use keepalived_conf::model::{Instance, Model};
 use keepalived_conf::tree::{Item, Words};
 use lab::own::{File, Guard, Own};
 
-/// Networks that the lab has.
+/// The number of networks in the lab.
 const LINKS: usize = 2;
-/// The machine that stands for servers with a name.
+/// The address that replaces the host names of servers.
 const SERVERS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 3);
-/// Files beside the configuration that are taken along: so many, of so many bytes.
+/// The maximum number and size of the files that are copied from the configuration's directory.
 const MOST_FILES: usize = 500;
 const MOST_BYTES: u64 = 1 << 20;
 
-/// Reads the files. Returns the set-up, and in which ways it is not as at home.
+/// Reads the files. Returns the test network, and a description of how it differs from the real one.
 pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     let scope = inspect::configuration::Scope {
         elsewhere: true,
@@ -34,7 +34,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     let mut nodes: Vec<&Checked> = checked.iter().filter(|it| it.failover.is_some()).collect();
     match nodes[..] {
         [] => return Err("the lab needs one or two keepalived.conf files".to_owned()),
-        // The same file on both.
+        // Both nodes use the same file.
         [only] => nodes.push(only),
         [_, _] => {}
         _ => return Err("the lab supports the files of at most two nodes".to_owned()),
@@ -69,7 +69,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
                     proxy.path.display()
                 ));
             }
-            // With the folders that are named behind it.
+            // The text includes the directories that were named after the file.
             let text = nameless(&config.sources.texts().join("\n"), config);
             node.proxy = Some(if lab::rootless() { unprivileged(&text) } else { text });
             node.files.extend(beside(&proxy.path, "haproxy"));
@@ -98,7 +98,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     Ok((own, about.join("\n")))
 }
 
-/// `eth0`, `eth1`; what is more shares the last one.
+/// `eth0` or `eth1`. Further interfaces share the last one.
 fn device(at: usize) -> String {
     format!("eth{}", at.min(LINKS - 1))
 }
@@ -135,7 +135,7 @@ fn rename(items: &mut [Item], names: &[String]) {
     }
 }
 
-/// Addresses that the nodes and their surroundings must have.
+/// Collects the addresses that the nodes and the servers need.
 fn addresses(nodes: &[&Checked], own: &mut Own) {
     let models: Vec<&Model> =
         nodes.iter().filter_map(|it| it.failover.as_ref()).map(|it| &it.model).collect();
@@ -158,7 +158,7 @@ fn addresses(nodes: &[&Checked], own: &mut Own) {
             let link = link_of(instance, &names);
             own.nodes[index].addresses.extend(instance.source.map(|ip| (link, ip)));
             if let Transport::Unicast { peers } = &instance.transport {
-                // Of several peers the first one is the other node.
+                // If there are several peers, the first is taken as the other node.
                 let peer = peers.first().map(|it| (link, it.address));
                 own.nodes[1 - index].addresses.extend(peer);
             }
@@ -199,8 +199,8 @@ fn addresses(nodes: &[&Checked], own: &mut Own) {
     }
 }
 
-/// The nodes are the first two peers, in this order if their addresses do not say otherwise. Each learns which one it
-/// is: at home it knows that by its host name.
+/// Assigns the first two peers to the nodes, by address if possible and otherwise in order. Sets `localpeer`, because
+/// the lab's host names differ from the real ones.
 fn peers(config: &Config, own: &mut Own) {
     for section in &config.peers {
         for (place, peer) in section.peers.iter().take(own.nodes.len()).enumerate() {
@@ -224,7 +224,7 @@ fn link_of(instance: &Instance, names: &[String]) -> usize {
     names.iter().position(|it| *it == *name).unwrap_or(0).min(LINKS - 1)
 }
 
-/// The text with an address for each server that has a name: the lab has no DNS.
+/// Replaces the host names of servers with an address, because the lab has no DNS.
 fn nameless(text: &str, config: &Config) -> String {
     let mut text = text.to_owned();
     for server in config.proxies.iter().flat_map(|it| &it.servers) {
@@ -243,8 +243,8 @@ fn unprivileged(text: &str) -> String {
     lines.chain(["global\n    no strict-limits\n"]).collect()
 }
 
-/// Scripts, certificates and error pages beside a file, if its folder is called as the one in `/etc`. A copy that
-/// lies elsewhere is one of this machine's own file, or of its partner's: it finds what this machine has.
+/// The scripts, certificates and error pages next to a file, if its directory has the same name as the one in `/etc`. A
+/// file elsewhere is taken as a copy of this machine's or its partner's, and gets this machine's files.
 fn beside(path: &Path, name: &str) -> Vec<File> {
     let at_home = PathBuf::from(format!("/etc/{name}"));
     let folder = path.parent().filter(|it| it.file_name().is_some_and(|it| it == name));
@@ -253,12 +253,12 @@ fn beside(path: &Path, name: &str) -> Vec<File> {
     found
 }
 
-/// `above`: a folder on the way that not everybody may enter.
+/// `above`: a parent directory that is not world-accessible.
 fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec<File>) {
     let lacking = |path: &Path, right: u32| {
         fs::metadata(path).ok().filter(|it| it.permissions().mode() & right == 0)
     };
-    // The nearer one, unless only the other keeps its group out.
+    // The nearer directory counts, unless only the other one excludes its group.
     let closed = lacking(folder, 0o001).into_iter().chain(above.cloned());
     let closed = closed.min_by_key(|it| it.permissions().mode() & 0o010);
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -270,7 +270,7 @@ fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec
         } else if kind.is_file() && is_small && found.len() < MOST_FILES {
             let Ok(text) = fs::read_to_string(entry.path()) else { continue };
             let guard = lacking(&entry.path(), 0o004).or_else(|| closed.clone());
-            // A script must run, whoever has made this copy of it.
+            // A script must be runnable, whichever user owns this copy.
             let guard = guard.as_ref().filter(|_| !text.starts_with("#!")).map(Guard::from);
             found.push(File { path: target, text, guard });
         }
@@ -317,7 +317,7 @@ mod tests {
         assert!(own.nodes[0].files.iter().any(|it| it.path == "/etc/keepalived/check.sh"));
         let (own, _) = plan(&[files[2].clone(), files[3].clone()]).unwrap();
         assert_eq!(own.servers, [SocketAddr::new(ip(21), 8080)]);
-        // The file is that of 10.1.0.2, and the same on both.
+        // Both nodes use the file of 10.1.0.2.
         let peer = own.nodes.each_ref().map(|it| it.proxy.as_deref().unwrap().lines().nth(1));
         assert_eq!(peer, [Some("    localpeer lb2"), Some("    localpeer lb1")]);
     }

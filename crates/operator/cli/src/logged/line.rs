@@ -8,7 +8,7 @@ use super::{Explained, letters};
 /// A time in milliseconds; negative: this phase was not reached.
 type Millis = i64;
 
-/// Times after which an unanswered SYN is sent again.
+/// Times after which an unanswered SYN is retransmitted.
 const RESENT: [Millis; 4] = [1000, 3000, 7000, 15_000];
 
 /// The common start of all lines, up to the timers.
@@ -62,7 +62,7 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
             let asked = asked.trim_end_matches('"').rsplit_once(" \"").map_or("", |(_, it)| it);
             let asked = if asked == "<BADREQ>" { "invalid request" } else { asked };
             let mut out = Explained::new(format!("{}: {asked}: {status}", line.client));
-            // The time of the request is noted when it has passed a backend: here it has come.
+            // TR is recorded only once a backend is selected, so here -1 does not mean an incomplete request.
             if request < 0 && code.starts_with("SC") && way.ends_with("/<NOSRV>") {
                 out.row("because", format!("{code}: {NO_BACKEND}"));
                 out.row(
@@ -118,7 +118,7 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
     }
 }
 
-/// The termination state.
+/// Adds the rows for the termination state.
 fn ended(out: &mut Explained, code: &str, way: &str) -> Option<()> {
     let letters = letters(code)?;
     if code.starts_with("SC") && way.ends_with("/<NOSRV>") {
@@ -146,7 +146,7 @@ fn way_of(out: &mut Explained, line: &Beginning<'_>, way: &str) {
     out.row("at", line.date);
 }
 
-/// The duration of each phase.
+/// Adds the duration of each phase.
 fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, early: bool) {
     let known: Millis = phases.iter().map(|(time, ..)| (*time).max(0)).sum();
     out.row(
@@ -168,7 +168,7 @@ fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, ear
     }
 }
 
-/// Bytes, connections, queues, retries.
+/// Adds the rows for bytes, connections, queues and retries.
 fn loaded(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
     out.row("sent", format!("{} bytes to the client", bytes.trim_start_matches('+')));
     if let [process, frontend, backend, server, retries] = load.split('/').collect::<Vec<_>>()[..] {

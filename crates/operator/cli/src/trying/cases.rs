@@ -68,9 +68,6 @@ const KNOWN: &[&str] = &[
 ];
 
 /// Runs all requests of a file. The client options on the command line are defaults.
-///
-/// # Errors
-/// The file cannot be read, or a line is invalid.
 pub(super) fn run(subject: &Subject, path: &Path, client: &Client) -> Result<Outcome, String> {
     let file = path.display().to_string();
     let text = read(path).map_err(|error| format!("{file}: {error}"))?;
@@ -118,10 +115,7 @@ fn check(subject: &Subject, file: String, text: &str, client: &Client) -> Result
     Ok(Outcome { file, cases })
 }
 
-/// Compares an expectation with the facts. `Some`: the difference.
-///
-/// # Errors
-/// The line is invalid.
+/// Compares an expectation with the facts. `Some`: the difference. `Err`: the line is invalid.
 fn compare(line: &str, facts: &[(String, String)]) -> Result<Option<Option<String>>, String> {
     let (absent, wanted) = match line.strip_prefix("no ") {
         Some(rest) => (true, rest.trim()),

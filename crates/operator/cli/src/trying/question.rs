@@ -76,10 +76,7 @@ fn address(text: &str, port: u16) -> Result<SocketAddr, String> {
     with_port.or_else(|_| ip()).map_err(|_| format!("'{text}' is not an address"))
 }
 
-/// Parses a request as `[METHOD] URL`.
-///
-/// # Errors
-/// It is invalid, or no frontend listens there.
+/// Parses a request as `[METHOD] URL`. Fails if it is invalid, or no frontend listens there.
 pub(super) fn question(
     config: &Config,
     request: &[String],
@@ -113,7 +110,7 @@ pub(super) fn question(
         ..Tls::default()
     });
     let bytes = if speaks_tls && tls.is_none() {
-        // TLS ends at a server behind us.
+        // TLS is passed through to a server.
         let alpn: &[&str] = if url.scheme == Scheme::Https { &["h2", "http/1.1"] } else { &[] };
         client_hello(name.as_deref().unwrap_or(url.host), alpn)?
     } else if url.scheme == Scheme::Tcp {
@@ -168,12 +165,12 @@ fn fits(proxy: &Proxy, bind: &Bind, scheme: Scheme) -> bool {
     }
 }
 
-/// Whether a client at this address, or one that asks for it, can come to a socket of this line.
+/// Whether a client at this address, or one that connects to it, can reach a socket of this line.
 fn reaches(client: IpAddr, bind: &Bind, socket: IpAddr) -> bool {
     takes_family(client, bind, socket) && (client.is_loopback() || !socket.is_loopback())
 }
 
-/// Whether a socket of this line takes the IP version of this address.
+/// Whether a socket of this line accepts the IP version of this address.
 fn takes_family(address: IpAddr, bind: &Bind, socket: IpAddr) -> bool {
     let takes_both = socket.is_ipv6() && socket.is_unspecified() && bind.v6_only != Some(true);
     takes_both || socket.is_ipv4() == address.is_ipv4()
@@ -204,7 +201,7 @@ fn listener(
                 _ => (None, false),
             };
             let is_likely = ip.is_some_and(|ip| reaches(asked.unwrap_or(source), bind, ip));
-            // Behind another proxy, the address that was asked for may be of either version.
+            // Behind another proxy, the original destination may have either IP version.
             let direct = asked.filter(|_| !bind.accept_proxy);
             let here = here && direct.zip(ip).is_none_or(|(to, ip)| takes_family(to, bind, ip));
             let ip = ip.filter(|ip| !ip.is_unspecified());

@@ -26,7 +26,7 @@ pub(super) struct Report {
     /// Other servers that the load balancing could select.
     others: Vec<String>,
     because: String,
-    /// Why a real client may fare otherwise.
+    /// Why the result for a real client may differ.
     caveats: Vec<&'static str>,
     answer: Option<Reply>,
     /// The evaluated lines of the configuration, in order.
@@ -268,7 +268,7 @@ impl Report {
     }
 }
 
-/// What is not tried and matters here: what others would say, the handshake, and HTTP/2.
+/// What affects the result but is not simulated: external responses, the TLS handshake, and HTTP/2.
 fn caveats(bind: &Bind, course: &DryRunResult) -> Vec<&'static str> {
     let unasked = "the result depends on `auth-request`, an agent, DNS or a script, which was not queried \
          or waited for";

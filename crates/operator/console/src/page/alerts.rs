@@ -6,9 +6,9 @@ use super::View;
 use super::cards::Card;
 use super::html::{Id, Span, plain, put};
 
-/// Number of problems that are shown without being asked for.
+/// Number of problems that are shown by default.
 const SHOWN: usize = 12;
-/// The same on a phone, where the style sheet hides the others.
+/// Number of problems that are shown on a phone, where the style sheet hides the others.
 const SHOWN_NARROW: usize = 3;
 
 pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Card<'_>]) {
@@ -75,7 +75,7 @@ fn one(out: &mut String, view: &View<'_>, card: &Card<'_>) {
     out.push_str("</p></li>\n");
 }
 
-/// Sets the text between backticks as something to type.
+/// Writes a remedy, with the text between backticks as keyboard input.
 fn remedy(out: &mut String, text: &str) {
     // The style sheet must not capitalise a command.
     put!(out, "<p class=\"remedy{}\">", if text.starts_with('`') { " verbatim" } else { "" });

@@ -32,7 +32,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     out.push_str("</table>\n</section>\n");
 }
 
-/// The class of the state of a virtual router that looks the same.
+/// The CSS class for a state. It reuses the classes of virtual routers.
 fn colour(state: Reach) -> &'static str {
     match state {
         Reach::Announced => "master",

@@ -9,7 +9,7 @@ use sorting::Arrange as _;
 
 use crate::drift;
 
-/// A problem, and the nodes that have it. None: it is one of the group.
+/// A problem, and the nodes that report it. Without nodes, it concerns the whole group.
 pub(super) struct Card<'a> {
     pub(super) problem: Problem,
     pub(super) by: Vec<&'a str>,
@@ -31,7 +31,7 @@ pub(super) fn of(group: &Nodes) -> Vec<Card<'_>> {
     cards
 }
 
-/// What several nodes report is one card.
+/// Adds a node's problem. The same problem on several nodes has one card.
 fn add<'a>(cards: &mut Vec<Card<'a>>, problem: &Problem, node: &'a str) {
     let is_same = |it: &&mut Card<'_>| {
         (&it.problem.subject, &it.problem.what) == (&problem.subject, &problem.what)

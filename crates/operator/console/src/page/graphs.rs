@@ -87,7 +87,7 @@ fn figure(out: &mut String, graph: &Graph, current: Option<&Rates>, samples: &[S
     out.push_str("</small></figure>\n");
 }
 
-/// Draws heights from 0 to 1, and leaves a gap where nothing was measured.
+/// Draws values from 0 to 1, and leaves a gap where nothing was measured.
 fn curve(out: &mut String, samples: &[Sample], height: impl Fn(&Rates) -> f64) {
     let [first, .., last] = samples else { return };
     let length = first.time.until(last.time).max(1.0);

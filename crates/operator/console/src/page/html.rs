@@ -3,8 +3,8 @@
 
 use std::fmt::{self, Display, Write};
 
-/// Appends a text with values in the place of `{}`. The text is ours and goes as it is, the values are
-/// escaped. (`concat!` forbids `{name}` in the text, which would not be.)
+/// Appends formatted text. The literal is written as it is, and the values are escaped. `concat!` rules out inline
+/// `{name}` arguments, which would not be escaped.
 macro_rules! put {
     ($out:expr, $text:literal $(, $value:expr)* $(,)?) => {{
         use std::fmt::Write as _;
@@ -71,7 +71,7 @@ impl Display for Encoded<'_> {
     }
 }
 
-/// A server's name as people write it: `198.51.100.1:80` for `[198.51.100.1]:tcp:80`.
+/// A server's name in the usual notation: `198.51.100.1:80` for `[198.51.100.1]:tcp:80`.
 pub fn plain(name: &str) -> String {
     if let Some((server, of)) = name.split_once(" of ") {
         return format!("{} of {}", plain(server), plain(of));
@@ -82,7 +82,7 @@ pub fn plain(name: &str) -> String {
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-/// Seconds as people say them: `12 s`, `4 min`, `5 h 58 min`, `3 d 4 h`.
+/// Seconds in readable form: `12 s`, `4 min`, `5 h 58 min`, `3 d 4 h`.
 pub(crate) struct Span(pub(crate) f64);
 
 impl Display for Span {

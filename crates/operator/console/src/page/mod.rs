@@ -36,13 +36,13 @@ pub(crate) use self::graphs::Sample;
 use self::html::{Encoded, put};
 use crate::history;
 
-/// What the page is made of.
+/// The data that the page is rendered from.
 pub(crate) struct View<'a> {
     /// This node.
     pub(crate) status: &'a Status,
     /// The group; this node is the first.
     pub(crate) nodes: &'a Nodes,
-    /// What this node's journals say.
+    /// The entries of this node's journals.
     pub(crate) past: &'a [Entry],
     /// Failed and slow requests of all nodes.
     pub(crate) recent: &'a control::recent::Report,
@@ -50,22 +50,20 @@ pub(crate) struct View<'a> {
     pub(crate) ipvs_overrides: &'a BTreeMap<Target, Effect>,
     /// Traffic in the last minutes.
     pub(crate) samples: &'a [Sample],
-    /// What the reader wants to see.
     pub(crate) asked: PageParams,
-    /// Whether the reader may change something.
+    /// Whether the user may make changes.
     pub(crate) may_change: bool,
-    /// `Sat Nov 21 13:51:36 2026`
+    /// Formats a time as `Sat Nov 21 13:51:36 2026`.
     pub(crate) local_time: &'a dyn Fn(Timestamp) -> String,
-    /// The present.
     pub(crate) now: Timestamp,
 }
 
-/// What the reader wants to see: the parameters of the page.
+/// The query parameters of the page.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PageParams {
     /// `q`: only servers and instances with this text.
     pub(crate) search: String,
-    /// `all`: also what is folded because it is many, and well.
+    /// `all`: also show the healthy items that long lists fold.
     pub(crate) all: bool,
     /// `span`: the length of the timeline in seconds.
     pub(crate) span: Option<u64>,
@@ -85,7 +83,7 @@ impl PageParams {
         format!("/?{}", query.join("&"))
     }
 
-    /// Whether one of these texts has what the reader searches.
+    /// Whether one of these texts contains the search term.
     fn finds<'t>(&self, texts: impl IntoIterator<Item = &'t str>) -> bool {
         let wanted = self.search.to_lowercase();
         wanted.is_empty() || texts.into_iter().any(|text| text.to_lowercase().contains(&wanted))
@@ -109,7 +107,7 @@ impl View<'_> {
     /// The events of this node with their roles, oldest first.
     fn events(&self) -> Vec<(&str, &Record)> {
         let mut events = history::events(self.status, self.past);
-        // A time-out and the change of state that follows from it have one cause: it is told once.
+        // A timeout and the transition that follows from it have the same cause, which is shown once.
         let is_told = |of: &Record, by: &Record| {
             of.to.is_none()
                 && by.to.is_some()

@@ -5,7 +5,7 @@ use control::recent::{Group, Kind, Report};
 use super::html::{Encoded, put};
 use super::{PageParams, View};
 
-/// The number of groups that are shown without being asked for.
+/// The number of groups that are shown by default.
 const SHOWN: usize = 5;
 
 pub(super) fn write(out: &mut String, view: &View<'_>) {

@@ -8,7 +8,7 @@ use super::html::{Encoded, Id, Span, put};
 use super::{PageParams, View};
 use crate::nodes::Row;
 
-/// With more routers than this, those that are well are folded.
+/// With more routers than this, the healthy ones are folded.
 const FEW: usize = 12;
 
 pub(super) fn write(out: &mut String, view: &View<'_>) {
@@ -114,7 +114,7 @@ fn cell(out: &mut String, view: &View<'_>, router: Option<&Router>, node: &Node)
     out.push_str("</span>");
 }
 
-/// Why an instance of this node is what it is.
+/// Explains the state of an instance of this node.
 fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>) {
     out.push_str("<div class=\"why\">\n<div>");
     put!(

@@ -12,24 +12,24 @@ use super::html::{Id, Short, Span, plain, put};
 use super::{PageParams, View};
 use crate::problems;
 
-/// With more services than this, those that are well are folded.
+/// With more services than this, the healthy ones are folded.
 const FEW: usize = 24;
 /// With more frontends than this, those that are open are folded.
 const FRONTENDS: usize = 6;
-/// Number of servers of a service that are shown without being asked for; also of squares.
+/// Number of servers per service that are shown by default, and the maximum number of squares.
 const SERVERS: usize = 48;
-/// Number of servers that are shown at all: search finds the others.
+/// Maximum number of servers on the page. The search finds the others.
 const MOST: usize = 500;
 
-/// Something with servers.
+/// A backend or a virtual server.
 struct Service<'a> {
-    /// As in commands and logs.
+    /// The name as in commands and logs.
     name: &'a str,
     /// `backend`, `virtual server`
     kind: &'static str,
-    /// Why it does not serve.
+    /// Why it is down.
     down: Option<&'a str>,
-    /// Connections or sessions now.
+    /// Open connections or sessions.
     open: u64,
     servers: Vec<Server<'a>>,
 }
@@ -37,7 +37,7 @@ struct Service<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Up,
-    /// An operator wants it so.
+    /// Drained or disabled on purpose.
     Resting,
     Unknown,
     Down,
@@ -50,7 +50,7 @@ struct Server<'a> {
     /// The state's name.
     word: String,
     since: Option<Timestamp>,
-    /// Why it is not up; empty if its overrides say that.
+    /// Why it is not up; empty if its overrides explain that.
     cause: Cow<'a, str>,
     /// It was drained or put into maintenance at run time, and not by an override.
     is_withdrawn: bool,
@@ -58,7 +58,6 @@ struct Server<'a> {
     open: u64,
     /// Whether it belongs to IPVS.
     is_real: bool,
-    /// `None` if it has none.
     overrides: Option<&'a Effect>,
 }
 
@@ -134,7 +133,7 @@ impl<'a> Server<'a> {
             condition,
             word: word.to_owned(),
             since: Some(server.ordered.unwrap_or(server.since)),
-            // A check that passes is not why it rests.
+            // A passing check is not the reason why a server is out of service.
             cause: if server.state == Health::Up { "" } else { &server.cause }.into(),
             is_withdrawn: false,
             weight: server.weight.effective.into(),
@@ -286,12 +285,12 @@ fn service(
     };
     let is_searching = !view.asked.search.is_empty();
     let count = |count, what| if count == 0 { String::new() } else { format!(", {count} {what}") };
-    // What the reader searches is open, unless only the name of many services has it.
+    // Search results are expanded, unless several services match by name.
     let is_open = is_searching && (is_only || !service.is_found(&view.asked));
     put!(
         out,
         "<details id=\"{}-{}\" class=\"{}\"{}><summary><span class=\"name\"><b>{}</b> <small>{}{}</small></span>",
-        // Another element: what the reader has closed stays closed otherwise.
+        // A different id makes it a new element; otherwise one that the user has collapsed would stay collapsed.
         if is_open { "f" } else { "s" },
         Id(service.name),
         class,
@@ -321,7 +320,7 @@ fn squares(out: &mut String, service: &Service<'_>) {
     let all = service.servers.len();
     if all > SERVERS {
         let share = |condition| service.count(condition) as f64 / all as f64 * 100.0;
-        // One of thousands has to be seen.
+        // One failed server among thousands must be visible.
         let least = if service.count(Condition::Down) > 0 { 4.0 } else { 0.0 };
         let (up, down) = (share(Condition::Up), share(Condition::Down).max(least));
         put!(
@@ -335,7 +334,7 @@ fn squares(out: &mut String, service: &Service<'_>) {
         return;
     }
     out.push_str("<svg class=\"servers\" height=\"12\" aria-hidden=\"true\">");
-    // A few have a size of their own, many share the width.
+    // A few squares have a fixed size; many share the width.
     let (unit, pitch) = if all > 8 { ("%", 100.0 / all as f64) } else { ("", 8.0) };
     for (place, server) in service.servers.iter().enumerate() {
         let (class, y, height) = match server.condition {

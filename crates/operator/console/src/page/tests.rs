@@ -126,7 +126,7 @@ fn the_state_is_text_and_nothing_runs_within_the_page() {
     let page = page(&status, PageParams::default(), true);
     assert!(page.contains("WEB") && page.contains("MASTER") && page.contains("1 outage"), "{page}");
     assert!(!page.contains("<img") && page.contains("&lt;img"));
-    // The policy allows neither.
+    // The content security policy forbids inline styles and scripts.
     assert!(!page.contains("style=") && page.matches("<script").count() == 1);
 }
 

@@ -8,25 +8,25 @@ use super::html::{Id, Span, plain, put};
 use super::{PageParams, View};
 use crate::nodes::Row;
 
-/// Lengths of the timeline in seconds, and what they are called.
+/// Lengths of the timeline in seconds, and their labels.
 const SPANS: [(u64, &str); 5] =
     [(600, "10 min"), (3600, "1 h"), (21_600, "6 h"), (86_400, "1 day"), (604_800, "7 days")];
 /// Number of routers that are drawn.
 const DRAWN: usize = 8;
-/// Number of events that are told, and with `all`.
+/// Number of events that are listed by default, and with `all`.
 const MAX_SHOWN: [usize; 2] = [10, 200];
 
 /// The states of a router on a node, each with its start, oldest first. `None`: unknown.
 type Lane = Vec<(Timestamp, Option<State>)>;
 
-/// The drawn part of time.
+/// The time range of the chart.
 struct Window {
     from: Timestamp,
     to: Timestamp,
 }
 
 impl Window {
-    /// Where a moment is, in percent.
+    /// The position of a time in the range, in percent.
     fn place(&self, time: Timestamp) -> f64 {
         self.from.until(time) / self.from.until(self.to) * 100.0
     }
@@ -73,7 +73,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     out.push_str("</section>\n");
 }
 
-/// The shortest length that has the last change.
+/// The shortest length that includes the last change.
 fn fitting(view: &View<'_>, rows: &[Row<'_>], last: Option<Timestamp>) -> u64 {
     let states = rows.iter().flat_map(|row| row.cells.iter().flatten());
     let states = states.flat_map(|router| router.states.last()).map(|period| period.since);
@@ -82,7 +82,7 @@ fn fitting(view: &View<'_>, rows: &[Row<'_>], last: Option<Timestamp>) -> u64 {
     fits.unwrap_or(&SPANS[SPANS.len() - 1]).0
 }
 
-/// Keeps the routers that the reader searches; if they are many, those that changed in this time.
+/// Keeps the routers that match the search. If there are many, keeps only those that changed within the window.
 fn select(rows: &mut Vec<Row<'_>>, view: &View<'_>, window: &Window) {
     rows.retain(|row| view.asked.finds([row.router.name.as_str(), &row.router.address]));
     if rows.len() > DRAWN {
@@ -183,7 +183,7 @@ fn bar(out: &mut String, state: Option<State>, from: f64, to: f64, since: &str) 
     );
 }
 
-/// A stroke for each warning and error.
+/// Draws a mark for each warning and error.
 fn marks(out: &mut String, events: &[(&str, &Record)], window: &Window) {
     let records = events.iter().map(|(_, record)| record);
     let bad: Vec<_> =
@@ -214,7 +214,7 @@ fn axis(out: &mut String, view: &View<'_>, window: &Window) {
     for part in 0..4 {
         let time = Timestamp::from_micros(window.from.micros + length / 4 * part);
         let clock = view.clock(time);
-        // Seconds say nothing here.
+        // The axis omits seconds.
         put!(out, "<li>{}</li>", if clock.len() == 8 { &clock[..5] } else { &clock });
     }
     out.push_str("<li>now</li></ol>\n");
@@ -246,7 +246,7 @@ fn tell(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
             (Some(from), Some(to)) => {
                 put!(out, "{} → <b class=\"state {}\">{}</b>", from, to.to_lowercase(), to);
             }
-            // In the log the subject stands before the message.
+            // Log messages start with the subject, which is already shown.
             _ => {
                 let message =
                     record.message.strip_prefix('(').and_then(|it| it.strip_prefix(subject));

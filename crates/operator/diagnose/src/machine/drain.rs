@@ -1,4 +1,4 @@
-//! What a node of a group needs to keep connections through a planned move.
+//! Checks the requirements for keeping connections during a planned move.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ const OWNED_TABLES: (u32, u32) = (5, 12);
 const RESETS: &str =
     "A handover, a preemption or a planned stop resets open connections instead of keeping them.";
 
-/// Whether the configuration asks for drains.
+/// Whether the configuration enables drains.
 pub fn has_drains(model: &Model) -> bool {
     let api = &model.global.api;
     api.token.is_some()

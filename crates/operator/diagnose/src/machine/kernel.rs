@@ -6,7 +6,7 @@ use keepalived_conf::model::vrrp::Auth;
 
 use super::{Complaint, Subject};
 
-/// The first version that marks addresses with who added them.
+/// The first version that records which program added an address.
 pub const MARKS: (u32, u32) = (5, 18);
 /// The oldest supported version: the first in which a pidfd can be polled.
 const OLDEST: (u32, u32) = (5, 3);

@@ -24,30 +24,29 @@ pub use kernel::MARKS;
 pub use proxy::unreachable_proxy;
 pub use snapshot::HostSnapshot;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// It works, and could be better.
+    /// The host works, but could be improved.
     Advice,
-    /// It works until something happens.
+    /// The host works until some event, such as a failover or a reboot.
     Warning,
-    /// It does not work.
+    /// The host does not work as configured.
     Error,
 }
 
-/// What is wrong with a machine.
+/// A problem of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Complaint {
     /// Its stable name, as in `firewall-drops-vrrp`.
     pub name: &'static str,
-    /// How bad.
     pub severity: Severity,
     /// What was found: a sentence without a full stop.
     pub what: String,
     /// Why it matters.
     pub why: String,
-    /// Commands that mend it, or lines to write.
+    /// Commands or configuration lines that fix it.
     pub remedy: Vec<String>,
 }
 
@@ -80,10 +79,9 @@ impl Complaint {
     }
 }
 
-/// A machine, and what its files ask of it.
+/// A host and its configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// The machine.
     pub facts: &'a HostSnapshot,
     /// keepalived.conf
     pub model: &'a Model,
@@ -91,10 +89,10 @@ pub struct Subject<'a> {
     pub proxy: Option<&'a Config>,
 }
 
-/// A name, who looks at it, and whether the files ask for it.
+/// An area's name, its check, and whether it applies to the configuration.
 type Area = (&'static str, fn(&Subject<'_>, &mut Vec<Complaint>), fn(&Subject<'_>) -> bool);
 
-/// What is looked at, in this order.
+/// The areas, in the order in which they are checked.
 const AREAS: [Area; 15] = [
     ("programs", programs::rivals, |_| true),
     ("firewall", network::firewall, |it| !it.model.vrrp.is_empty()),
@@ -113,16 +111,16 @@ const AREAS: [Area; 15] = [
     ("certificates", proxy::certificates, |it| !it.facts.certificates.is_empty()),
 ];
 
-/// What came of an examination.
+/// The result of checking a host.
 #[derive(Clone, Debug, Default)]
 pub struct Examination {
-    /// What is wrong, the worst first.
+    /// The problems, worst first.
     pub complaints: Vec<Complaint>,
-    /// Areas that the files ask for, and in which nothing is.
+    /// The areas that apply to the configuration and have no problem.
     pub fine: Vec<&'static str>,
 }
 
-/// Looks at everything.
+/// Checks all areas.
 #[must_use]
 pub fn examine(subject: &Subject<'_>) -> Examination {
     let mut result = Examination::default();

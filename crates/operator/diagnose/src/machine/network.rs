@@ -135,7 +135,8 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// The interfaces that its addresses name with `dev`, and those that it tracks without a weight: it is in FAULT without them.
+/// The interfaces without which an instance is in FAULT: those that its addresses name with `dev`, and those that it
+/// tracks without a weight.
 fn needed(instance: &Instance) -> impl Iterator<Item = &str> {
     let addresses = instance.all_addresses().filter(|it| !it.no_track);
     let tracked =
@@ -237,7 +238,7 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             let mut own =
                 subject.facts.interface(interface).into_iter().flat_map(|it| &it.addresses);
             let remedy = if own.any(|it| it.address.is_ipv4()) {
-                // The kernel takes further addresses of the network along, mostly the machine's own.
+                // Otherwise the kernel also deletes the secondary addresses of the subnet, usually the machine's own.
                 format!(
                     "sysctl -w net/ipv4/conf/{interface}/promote_secondaries=1 && ip address del {by_hand} dev {interface}"
                 )
@@ -274,14 +275,14 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// A default route that is gone. Unlike other network managers, ifupdown does not put it back.
+/// A missing default route. Unlike other network managers, ifupdown does not restore it.
 fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     for gateway in &subject.facts.lost_gateways {
         // The file may also describe interfaces that are not in use.
         let leads_there =
             |it: &&Interface| it.is_up && it.addresses.iter().any(|net| net.contains(gateway));
         let near: Vec<_> = subject.facts.interfaces.iter().filter(leads_there).collect();
-        // Each interface leads to a link-local gateway.
+        // A link-local gateway is reachable through every interface.
         let name = match near[..] {
             [] => continue,
             [interface] => interface.name.as_str(),
@@ -299,7 +300,7 @@ fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// Who answers for which address, whether answers find their way, and which adverts the kernel drops by their way back.
+/// Checks default routes, which interfaces reply to ARP requests, and whether the reverse path filter drops adverts.
 pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     gateways(subject, found);
     let facts = subject.facts;
@@ -321,7 +322,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix("sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"),
         );
     }
-    // The route to the clients leads through the parent, if that is in their subnet.
+    // The route to the clients uses the parent interface, if that is in their subnet.
     let is_mute = |it: &Address| {
         let parent = it.interface.as_deref().and_then(|name| facts.interface(name));
         let mut nets = parent.into_iter().flat_map(|parent| &parent.addresses);
@@ -342,13 +343,13 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     }
     for (instance, name) in subject.routers().filter(|(it, _)| it.family == Family::V4) {
-        // Where adverts arrive on a VMAC, the daemon sets it itself.
+        // If adverts arrive on a VMAC, the daemon sets `rp_filter` itself.
         if instance.own_device.is_some() && !instance.vmac_xmit_base {
             continue;
         }
         let Some(own) = facts.interface(name) else { continue };
         let Some(level @ 1..) = facts.greater("ipv4", name, "rp_filter") else { continue };
-        // Without a source there is another complaint.
+        // Without a source address, `no-address` is reported instead.
         if instance.source.is_some() && !own.addresses.iter().any(|it| it.address.is_ipv4()) {
             found.push(
                 Complaint::warning(

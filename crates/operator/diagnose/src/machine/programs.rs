@@ -7,10 +7,10 @@ use keepalived_conf::model::Tracks;
 use super::snapshot::Program;
 use super::{Complaint, HostSnapshot, Subject};
 
-/// The service of the original program, and ours.
+/// The service of each original program, and the Standfast service that replaces it.
 const SERVICES: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
 
-/// The service of the proxy that serves here.
+/// The name of the proxy's service on this host.
 pub(super) fn proxy_service(facts: &HostSnapshot) -> &'static str {
     // Only the original has an init script, and it starts either program.
     if facts.lacks_systemd {
@@ -31,7 +31,7 @@ pub(super) fn proxy_service(facts: &HostSnapshot) -> &'static str {
     }
 }
 
-/// The command that gives a service an order such as `reload`.
+/// The shell command that applies a verb such as `reload` to a service.
 pub(super) fn order(facts: &HostSnapshot, verb: &str, service: &str) -> String {
     match facts.lacks_systemd {
         true => format!("service {service} {verb}"),
@@ -39,7 +39,7 @@ pub(super) fn order(facts: &HostSnapshot, verb: &str, service: &str) -> String {
     }
 }
 
-/// The daemon for virtual IPs has ended, or was never started.
+/// The VRRP daemon has exited, or was never started.
 fn absent(facts: &HostSnapshot, found: &mut Vec<Complaint>) {
     let is_hidden = facts.unseen.iter().any(|(area, _)| *area == "programs");
     let service = ["standfast", "keepalived"].into_iter().find(|it| facts.enabled.contains(*it));
@@ -47,7 +47,7 @@ fn absent(facts: &HostSnapshot, found: &mut Vec<Complaint>) {
     if facts.programs.iter().any(|it| it.role == "keepalived") {
         return;
     }
-    // Debian's package enables the service on machines that have no use for it, and systemd passes over it there.
+    // Debian's package enables the service even without a configuration, and systemd then skips it.
     if let Some(file) = facts.unwritten_file.as_ref().filter(|_| service == "keepalived") {
         found.push(
             Complaint::advice(
@@ -71,7 +71,7 @@ fn absent(facts: &HostSnapshot, found: &mut Vec<Complaint>) {
     }
 }
 
-/// A service lives on what it has read once.
+/// A service that is running although its configuration file was deleted.
 fn without_file(facts: &HostSnapshot, service: &str, found: &mut Vec<Complaint>) {
     let mut its_own = facts.programs.iter().filter(|it| it.service.as_deref() == Some(service));
     let Some(file) = its_own.find_map(|it| it.lost_file.as_ref()) else { return };
@@ -87,16 +87,16 @@ fn without_file(facts: &HostSnapshot, service: &str, found: &mut Vec<Complaint>)
     );
 }
 
-/// Our unit starts also with an empty file, as a full disk or a failed deployment leaves it.
+/// Standfast's unit also starts with an empty file, which a full disk or a failed deployment can leave.
 fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let Subject { facts, model, .. } = *subject;
     let Some(file) = &facts.unwritten_file else { return };
     let has_work = !(model.vrrp.is_empty()
         && model.virtual_servers.is_empty()
         && model.announcements.is_empty());
-    // A file that is gone has a complaint of its own.
+    // A deleted file is reported separately.
     let is_gone = facts.programs.iter().any(|it| it.lost_file.is_some());
-    // Where Keepalived looks for its file depends on how it was built.
+    // Keepalived's default path for its file depends on how it was built.
     let mut ours = facts.programs.iter().filter(|it| it.is_ours);
     let runs = ours.any(|it| matches!(it.service.as_deref(), Some("standfast" | "keepalived")));
     if runs && !has_work && !is_gone {
@@ -111,10 +111,10 @@ fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// A version was installed, and the daemon has not gone over to it.
+/// A new version is installed, but the old one is still running.
 fn outdated(facts: &HostSnapshot, role: &str, found: &mut Vec<Complaint>) {
     let mut ours = facts.programs.iter().filter(|it| it.role == role && it.is_ours).peekable();
-    // After an upgrade the old worker may still end its last requests.
+    // After an upgrade the old worker may still be finishing its last requests.
     if ours.peek().is_none() || !ours.all(|it| it.is_replaced) {
         return;
     }
@@ -132,8 +132,8 @@ fn outdated(facts: &HostSnapshot, role: &str, found: &mut Vec<Complaint>) {
     );
 }
 
-/// The process of the original that is in our way, where `first` is one of the original. A HAProxy that listens
-/// elsewhere than ours has a task of its own, such as a database's, and so has a Keepalived with other addresses.
+/// The process of the original program that conflicts with Standfast; `first` is any of its processes. A HAProxy that
+/// listens on other addresses, such as a database's, is no conflict, and neither is a Keepalived with other addresses.
 fn rival<'a>(subject: &Subject<'a>, first: &'a Program) -> Option<&'a Program> {
     let facts = subject.facts;
     if first.role == "keepalived" && !subject.model.vrrp.is_empty() {
@@ -157,7 +157,7 @@ fn rival<'a>(subject: &Subject<'a>, first: &'a Program) -> Option<&'a Program> {
     shared.map(|(program, _)| program)
 }
 
-/// Keepalived runs with a file in which nothing but `track_proxy` looks at the proxy.
+/// Keepalived runs with a file that tracks the proxy only with `track_proxy`.
 fn untracked(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let relies =
         |it: &Tracks| !it.proxies.is_empty() && it.scripts.is_empty() && it.processes.is_empty();
@@ -179,7 +179,7 @@ fn serves(facts: &HostSnapshot, service: &str) -> bool {
     facts.programs.iter().any(|it| it.service.as_deref() == Some(service))
 }
 
-/// A check that was given our name of the service during a migration, while the proxy has the old one again.
+/// A script that was changed to check Standfast's service during a migration, while the proxy runs as haproxy.service.
 fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     if !serves(subject.facts, "haproxy") || serves(subject.facts, "standfast-proxy") {
         return;
@@ -233,7 +233,7 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "{original} (process {}) and Standfast (process {}) are both running",
                 theirs.pid, ours.pid
             );
-            // Standfast's service may have the same name, and others (a cluster's manager) start more than this.
+            // Standfast's service may have the same name, and another service (a cluster manager) may start more.
             let is_its_own =
                 theirs.service.as_deref() == Some(original) && ours.service != theirs.service;
             let end = match is_its_own {
@@ -277,19 +277,19 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
         }
         let serving = running(true).and_then(|it| it.service.as_deref());
-        // The packages with the old names give us the service of the original.
+        // The drop-in packages install Standfast under the original's service name.
         if serving == Some(original) {
             left_behind(facts, original, own, found);
         } else if serving == Some(own) || facts.enabled.contains(own) {
             left_behind(facts, own, original, found);
         } else if serves(facts, original) {
-            // The way back.
+            // After a rollback to the original.
             still_needed(facts, original, own, found);
         }
     }
 }
 
-/// What `systemctl edit` has done for the `former` service, in whose place another one is `used`.
+/// Overrides from `systemctl edit` that the `former` service has, and the `used` one lacks.
 fn left_behind(facts: &HostSnapshot, used: &str, former: &str, found: &mut Vec<Complaint>) {
     if facts.edited.contains(&former) {
         found.push(

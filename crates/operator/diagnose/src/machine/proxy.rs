@@ -6,7 +6,7 @@ use super::{Complaint, HostSnapshot, Subject, programs};
 use crate::node::endpoints;
 
 const DAY: i64 = 24 * 60 * 60;
-/// Authorities renew a month before; what is left then is a mishap.
+/// CAs renew a month before expiry, so less time than this means that the renewal has failed.
 const SOON: i64 = 14 * DAY;
 
 pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
@@ -117,7 +117,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// What is wrong if the daemon misses the proxy; `None`: none of ours runs indeed.
+/// The finding for a proxy that the daemon cannot reach. `None`: no Standfast proxy is running.
 pub fn unreachable_proxy(facts: &HostSnapshot) -> Option<Complaint> {
     let proxy = facts.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
     let complaint = Complaint::error(
@@ -133,7 +133,7 @@ pub fn unreachable_proxy(facts: &HostSnapshot) -> Option<Complaint> {
     Some(complaint.fix(programs::order(facts, "restart", programs::proxy_service(facts))))
 }
 
-/// Authorities, and what they have signed besides the certificates: these have an end too.
+/// Checks CA certificates, revocation lists and intermediate certificates, which also expire.
 fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>) {
     for (path, until) in &facts.ending_authorities {
         let (path, why) = (

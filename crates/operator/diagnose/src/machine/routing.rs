@@ -16,7 +16,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         return;
     }
     loopback(subject, &announced, found);
-    // Another routing daemon is not asked.
+    // Only FRR can be queried.
     if subject.model.announcements.iter().all(|it| it.routing_daemon != FRR) {
         return;
     }
@@ -74,7 +74,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// FRR prefers what is there, and finds nothing to announce.
+/// An announced address that is also on `lo`. FRR prefers that one, and then announces nothing.
 fn loopback(subject: &Subject<'_>, announced: &[IpAddr], found: &mut Vec<Complaint>) {
     let loopbacks = subject.facts.interfaces.iter().filter(|it| it.is_loopback);
     let mut addresses = loopbacks.flat_map(|it| it.addresses.iter().map(move |at| (it, at)));

@@ -22,7 +22,7 @@ pub const SETTINGS: [&str; 9] = [
     "net/netfilter/nf_conntrack_max",
 ];
 
-/// Those of each interface: `*` is its name.
+/// The settings of each interface; `*` is its name.
 pub const OF_INTERFACES: [&str; 4] = [
     "net/ipv4/conf/*/arp_ignore",
     "net/ipv4/conf/*/rp_filter",
@@ -39,31 +39,30 @@ pub struct HostSnapshot {
     pub cloud: Option<String>,
     /// Seconds since 1970.
     pub now: i64,
-    /// Whether something keeps the clock right.
+    /// Whether the clock is synchronised.
     pub clock_is_kept: Option<bool>,
-    /// No program is installed that could keep it right.
+    /// No NTP client is installed.
     pub lacks_timekeeper: bool,
-    /// Folders to which nothing can be written, because the disk is full.
+    /// Directories that cannot be written to, because the disk is full.
     pub full_folders: Vec<&'static str>,
-    /// Capabilities that nobody on this machine can have, as in a container: `NET_ADMIN`.
+    /// Capabilities that no process on this machine can have, as in a container: `NET_ADMIN`.
     pub denied: Vec<&'static str>,
-    /// Kernel settings.
+    /// Kernel settings by their path below `/proc/sys`.
     pub settings: BTreeMap<String, String>,
-    /// Connections that the firewall keeps in mind.
+    /// The number of conntrack entries.
     pub tracked_connections: Option<u64>,
-    /// Network interfaces.
     pub interfaces: Vec<Interface>,
     /// Gateways that `/etc/network/interfaces` names, where no table has a default route of their family.
     pub lost_gateways: Vec<IpAddr>,
-    /// Machines other than this one that answer for addresses of this one, or for virtual IPs.
+    /// The results of ARP probes for this machine's addresses and for virtual IPs.
     pub answers: Vec<AddressProbe>,
     /// Firewall rules that drop adverts.
     pub barriers: Vec<Barrier>,
-    /// Ports of the proxy at virtual IPs that the firewall closes to everybody.
+    /// Ports of the proxy at virtual IPs that the firewall blocks for all sources.
     pub closed: Vec<(SocketAddr, RuleLocation)>,
-    /// Ports of a `bfd_instance` that it closes to everybody.
+    /// Ports of a `bfd_instance` that the firewall blocks for all sources.
     pub closed_bfd: BTreeMap<u16, RuleLocation>,
-    /// The port of the fast takeover, if it closes that.
+    /// The port of the fast takeover, if the firewall blocks it.
     pub closed_takeover: Option<(u16, RuleLocation)>,
     /// Why the kernel rejects the rules of a drain.
     pub drain_rules_error: Option<String>,
@@ -71,45 +70,45 @@ pub struct HostSnapshot {
     pub lacks_tun: bool,
     /// The kernel has no `CONFIG_INET_DIAG_DESTROY`.
     pub lacks_socket_destroy: bool,
-    /// What FRR says of announced addresses, if it answers.
+    /// FRR's state for the announced addresses, if it responds.
     pub routing: Option<Routing>,
-    /// IPVS.
+    /// The kernel modules of IPVS.
     pub balancing: Option<Modules>,
-    /// Scripts that cannot be run, or should not be run like this.
+    /// Scripts that cannot be run, or are set up in a questionable way.
     pub scripts: Vec<Script>,
-    /// Daemons that run.
+    /// Running daemons.
     pub programs: Vec<Program>,
-    /// The daemon answers on its socket.
+    /// The daemon responds on its socket.
     pub daemon_answers: bool,
     /// The keepalived.conf of its service, if it is missing or empty.
     pub unwritten_file: Option<PathBuf>,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
-    /// Services are run by init scripts, or by nothing.
+    /// Services are run by init scripts, or there is no service manager.
     pub lacks_systemd: bool,
-    /// Of these four those with files, or settings by `systemctl edit`, that the service in their place lacks.
+    /// Those of the four services that have files, or settings from `systemctl edit`, that their replacement lacks.
     pub edited: Vec<&'static str>,
-    /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.
+    /// Enabled services of any name, each with the one of the four services, or its program, that it depends on.
     pub tied: Vec<(String, &'static str)>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
-    /// Certificates that the proxy shows.
+    /// Certificates that the proxy presents.
     pub certificates: Vec<Certificate>,
-    /// Files of these in which the certificate of the issuer has expired.
+    /// Certificate files in which the issuer's certificate has expired.
     pub expired_chains: Vec<PathBuf>,
-    /// Files of `ca-file` whose authorities have all expired or are about to, with the end of the last one.
+    /// Files of `ca-file` whose CA certificates have all expired or are about to, with the latest expiry time.
     pub ending_authorities: BTreeMap<PathBuf, i64>,
-    /// Files of `crl-file`, by which clients or servers are judged, with a list that has expired.
+    /// Files of `crl-file` that are used to verify clients or servers, and contain an expired list.
     pub expired_lists: Vec<PathBuf>,
-    /// Such files, each with the names of the trusted authorities of which it has no list.
+    /// Files of `crl-file`, each with the names of the trusted CAs for which it has no list.
     pub missing_lists: BTreeMap<PathBuf, BTreeSet<String>>,
     /// Files of `crl-file` with a newer list than the running proxy has.
     pub unloaded_lists: Vec<PathBuf>,
-    /// Variables of haproxy.cfg that were written for the proxy's service after its start.
+    /// Variables of haproxy.cfg that were set for the proxy's service after it started.
     pub unloaded_variables: Vec<String>,
-    /// Folders that the configuration needs and that are not there.
+    /// Directories that the configuration needs and that do not exist.
     pub missing_folders: Vec<Folder>,
-    /// Areas that could not be looked at, and why.
+    /// Areas that could not be checked, and why.
     pub unseen: Vec<(&'static str, String)>,
 }
 
@@ -119,7 +118,7 @@ impl HostSnapshot {
         self.settings.get(setting)?.parse().ok()
     }
 
-    /// What counts for an interface: the greater one of its own value and that for all.
+    /// The effective setting of an interface: the greater of its own value and the value for `all`.
     pub(crate) fn greater(&self, family: &str, interface: &str, name: &str) -> Option<u64> {
         let of = |which: &str| self.number(&format!("net/{family}/conf/{which}/{name}"));
         Some(of("all").unwrap_or(0).max(of(interface)?))
@@ -133,7 +132,6 @@ impl HostSnapshot {
         daemons.next().filter(|_| !runs_ours)
     }
 
-    /// The interface of this name.
     #[must_use]
     pub fn interface(&self, name: &str) -> Option<&Interface> {
         self.interfaces.iter().find(|it| it.name == name)
@@ -143,7 +141,6 @@ impl HostSnapshot {
 /// A network interface.
 #[derive(Clone, Debug, Default)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
     /// Administratively up.
     pub is_up: bool,
@@ -153,120 +150,113 @@ pub struct Interface {
     pub is_loopback: bool,
     /// It can send to multicast groups.
     pub has_multicast: bool,
-    /// Its card merges received TCP segments.
+    /// Its network card merges received TCP segments.
     pub has_large_receive_offload: bool,
     /// Its own addresses, without those of virtual routers.
     pub addresses: Vec<Network>,
-    /// If it joins others.
+    /// Set if the interface is a bond.
     pub bond: Option<Bond>,
 }
 
-/// A bond.
 #[derive(Clone, Debug, Default)]
 pub struct Bond {
-    /// How often links are looked at, ms; 0: never.
+    /// The link monitoring interval in milliseconds; 0: disabled.
     pub monitoring: u32,
-    /// ARP is asked instead.
+    /// The bond uses ARP monitoring instead.
     pub asks_arp: bool,
     /// Its ports, and whether they have a link.
     pub ports: Vec<(String, bool)>,
 }
 
-/// Who else has an address.
+/// The result of an ARP probe for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressProbe {
-    /// The address.
     pub address: Ipv4Addr,
-    /// Where it was asked.
+    /// The interface on which the probe was sent.
     pub interface: String,
     /// Whether this machine has it too.
     pub is_ours: bool,
-    /// How it stands on the interface, if it is here and the running daemon has not put it there.
+    /// The address with its prefix, if it is on the interface and the running daemon has not added it.
     pub by_hand: Option<Network>,
-    /// Hardware addresses that answered.
+    /// The MAC addresses that replied.
     pub others: Vec<String>,
 }
 
-/// What FRR's bgpd says.
+/// The state that FRR's bgpd reports.
 #[derive(Clone, Debug, Default)]
 pub struct Routing {
-    /// What it calls itself to its neighbours.
+    /// The BGP router ID.
     pub router_id: Option<IpAddr>,
-    /// The addresses that are announced now, and how many neighbours are told of each.
+    /// The currently announced addresses, each with the number of neighbours that it is advertised to.
     pub told: Vec<(IpAddr, usize)>,
-    /// Neighbours with which BGP is up, and the BFD that is asked for is not.
+    /// Neighbours with which BGP is up, but the configured BFD session is not.
     pub without_bfd: Vec<String>,
 }
 
 /// Kernel modules.
 #[derive(Clone, Debug, Default)]
 pub struct Modules {
-    /// IPVS is there.
+    /// IPVS is loaded.
     pub is_loaded: bool,
-    /// Modules that are there or can be loaded; `None`: that cannot be known, as in a container.
+    /// Modules that are loaded or can be loaded; `None`: unknown, as in a container.
     pub available: Option<BTreeSet<String>>,
 }
 
 /// A script with a problem.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// The program.
     pub program: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub problem: String,
-    /// What to do; may be empty.
+    /// A command that fixes it; may be empty.
     pub remedy: String,
     /// It is not run at all.
     pub is_fatal: bool,
 }
 
-/// A daemon that runs.
+/// A running daemon.
 #[derive(Clone, Debug, Default)]
 pub struct Program {
-    /// `keepalived` or `haproxy`: what it does.
+    /// `keepalived` or `haproxy`: the program that it is or replaces.
     pub role: &'static str,
-    /// Its process.
     pub pid: u32,
     /// It is Standfast.
     pub is_ours: bool,
-    /// Another file has taken the place of its program.
+    /// Its executable has been replaced on disk.
     pub is_replaced: bool,
     /// The service that has started it, as in `keepalived`.
     pub service: Option<String>,
     /// A configuration file of its command line that does not exist any more.
     pub lost_file: Option<PathBuf>,
-    /// Where it listens for TCP.
+    /// Its listening TCP addresses.
     pub listens: Vec<SocketAddr>,
-    /// The addresses that stand in the file of a Keepalived; none where they cannot be known.
+    /// For Keepalived, the addresses in its configuration file; empty if they are unknown.
     pub named: Vec<IpAddr>,
     /// Descriptors in use, and how many it may use.
     pub descriptors: Option<(u64, u64)>,
 }
 
-/// A certificate.
 #[derive(Clone, Debug)]
 pub struct Certificate {
-    /// Its file.
     pub path: PathBuf,
-    /// From when on it should have been replaced, seconds since 1970.
+    /// When it should have been replaced, in seconds since 1970.
     pub overdue: i64,
     /// Valid until, seconds since 1970.
     pub until: i64,
-    /// The same of the one that the running proxy has read from this file.
+    /// The expiry time of the certificate that the running proxy has loaded from this file.
     pub served_until: Option<i64>,
-    /// An authority renews it by ACME.
+    /// It is renewed through ACME.
     pub is_managed: bool,
-    /// A frontend serves it. Others are shown to servers, peers or senders of logs.
+    /// A frontend serves it. Other certificates are presented to servers, peers or log senders.
     pub is_of_frontend: bool,
 }
 
-/// A folder that is missing.
+/// A missing directory.
 #[derive(Clone, Debug)]
 pub struct Folder {
-    /// Where.
     pub path: PathBuf,
     /// The keyword that needs it.
     pub keyword: &'static str,
-    /// What does not work without.
+    /// What fails without it.
     pub without: &'static str,
 }

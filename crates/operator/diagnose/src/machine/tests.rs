@@ -52,7 +52,7 @@ fn healthy() -> HostSnapshot {
     }
 }
 
-/// What is said of a machine, the worst first.
+/// The names of a host's findings, worst first.
 fn names(facts: &HostSnapshot, text: &str, proxy: Option<&Config>) -> Vec<&'static str> {
     let model = model(text);
     let examination = examine(&Subject { facts, model: &model, proxy });
@@ -74,7 +74,7 @@ fn a_healthy_machine_is_fine_everywhere() {
     let examination = examine(&Subject { facts: &facts, model: &model, proxy: None });
     assert_eq!(examination.complaints, []);
     assert!(examination.fine.contains(&"firewall") && examination.fine.contains(&"clock"));
-    // What the files do not ask for was not looked at.
+    // Areas that do not apply to the configuration are not listed.
     for area in ["announcements", "IPVS", "scripts", "proxy", "certificates"] {
         assert!(!examination.fine.contains(&area), "{area}");
     }
@@ -404,7 +404,7 @@ fn two_daemons_for_one_task_are_an_error() {
         examine(&subject).complaints[0].remedy[0].clone()
     };
     assert_eq!(remedy(Some("keepalived"), "standfast"), "systemctl disable --now keepalived");
-    // The package standfast-keepalived has our service by that name.
+    // The package standfast-keepalived installs Standfast's service under that name.
     assert_eq!(remedy(None, "keepalived"), "kill 9");
     let enabled = ["keepalived", "standfast"].map(str::to_owned);
     let said = |programs| said(|it| (it.enabled, it.programs) = (enabled.clone().into(), programs));

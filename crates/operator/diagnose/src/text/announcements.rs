@@ -33,7 +33,7 @@ pub(super) fn status(out: &mut String, snapshot: &Snapshot) {
     }
 }
 
-/// What somebody should know, one sentence each.
+/// The problems of an announcement, one sentence each.
 fn attention(of: &Announcement) -> Vec<String> {
     let mut out = Vec::new();
     if let Some(reason) = &of.unheard {

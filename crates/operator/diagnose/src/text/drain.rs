@@ -59,7 +59,7 @@ pub fn losses(instances: &[&Instance], since: Timestamp) -> String {
         let (action, reason) = match outcome.end {
             DrainEnd::Deadline => ("closed", "the deadline has passed"),
             DrainEnd::NotForwarded => ("reset", &*outcome.message),
-            // Its message has the number.
+            // The message already includes the count.
             _ => {
                 paragraph(&mut out, "", &outcome.message);
                 continue;

@@ -124,7 +124,7 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
     // Its adverts ended, and so this node took over.
     instance.counters.master_reason = MasterReason::MasterNoResponse;
     assert!(warns(&snapshot));
-    // It speaks, and another line says why nobody listens.
+    // It sends adverts, and another line reports why they are rejected.
     let rejected = Rejected {
         address,
         reason: "received an invalid passwd".into(),
@@ -139,7 +139,7 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
     snapshot.instances[0].barriers = vec![Barrier::default()];
     assert!(!warns(&snapshot));
     snapshot.instances[0].barriers = Vec::new();
-    // It is back, and takes this node for the master.
+    // It has returned, and accepts this node as the master.
     snapshot.instances[0].watched_by = vec![address];
     assert!(!warns(&snapshot));
     // This node had the higher priority then; now its servers are down.

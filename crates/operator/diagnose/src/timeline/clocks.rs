@@ -12,18 +12,18 @@ use sorting::Arrange as _;
 
 use super::ClockDifference;
 
-/// Steps of a clock that are smaller are left alone (microseconds).
+/// Smaller clock steps are ignored (microseconds).
 const STEP: i64 = 1_000_000;
-/// A role that runs notices it within this time (microseconds).
+/// A running role detects a clock step within this time (microseconds).
 const NOTICED: u64 = 5_000_000;
-/// The kind of event that tells so.
+/// The kind of event that reports a clock step.
 const CLOCK_SET: &str = "clock-set";
-/// Adverts that show the same difference agree within this time (microseconds).
+/// Adverts that show the same offset agree within this time (microseconds).
 const AGREE: i64 = 200_000;
-/// A difference that only a single advert shows is believed up to this: it may as well have been heard
-/// for the first time after a broken link came back (microseconds).
+/// The largest offset that is accepted from a single advert, which may instead be the first one received after a link
+/// outage (microseconds).
 const SINGLE: i64 = 10_000_000;
-/// The latest signs of each kind that are compared.
+/// Number of the latest sent adverts, and of received ones, that are compared.
 const SIGNS: usize = 256;
 
 /// Sorts the entries by a common time.
@@ -64,8 +64,8 @@ fn moved(at: Timestamp, by: i64) -> Timestamp {
     Timestamp::from_micros(at.micros.saturating_add_signed(by))
 }
 
-/// The entries of one node in order, with the times that its clock would have shown if it had always been
-/// set as at the end of each boot. Where it was set there is an event.
+/// The entries of one node in order, with their times corrected to the clock setting at the end of each boot. Adds an
+/// event for each clock step.
 fn straighten(entries: Vec<Entry>) -> Vec<(Timestamp, Entry)> {
     let mut boots: Vec<(String, Vec<Entry>)> = Vec::new();
     for entry in entries {
@@ -77,9 +77,9 @@ fn straighten(entries: Vec<Entry>) -> Vec<(Timestamp, Entry)> {
     let mut out = Vec::new();
     for (_, mut entries) in boots {
         entries.arrange_by_key(|entry| entry.up);
-        // Backwards: the last setting counts.
+        // Iterates backwards, because the last setting is the reference.
         let (mut later, mut by) = (None, 0_i64);
-        // A role that ran then has told it itself, a moment later.
+        // A role that was running has reported the step itself, shortly afterwards.
         let mut told: Option<Timestamp> = None;
         let mut straight = Vec::with_capacity(entries.len());
         for entry in entries.into_iter().rev() {
@@ -104,7 +104,7 @@ fn straighten(entries: Vec<Entry>) -> Vec<(Timestamp, Entry)> {
     out
 }
 
-/// What the wall clock showed.
+/// The wall clock time of an entry.
 fn wall(entry: &Entry) -> Timestamp {
     match &entry.what {
         What::Event(record) => record.time,
@@ -114,7 +114,7 @@ fn wall(entry: &Entry) -> Timestamp {
     }
 }
 
-/// The event that a clock was set after this entry.
+/// An event for a clock step after this entry.
 fn set_clock(before: &Entry, step: i64) -> Entry {
     let way = if step > 0 { "forward" } else { "back" };
     let record = Record {
@@ -132,7 +132,7 @@ fn set_clock(before: &Entry, step: i64) -> Entry {
     Entry { number: 0, peer: None, repeated: 0, what: What::Event(record), ..before.clone() }
 }
 
-/// What a node said in adverts that others hear at once, and what it heard of that kind.
+/// The adverts that a node sent or received at a transition, which other nodes receive immediately.
 struct Signs {
     said: Vec<Sign>,
     heard: Vec<Sign>,
@@ -143,7 +143,7 @@ struct Sign {
     at: Timestamp,
     /// The sender's address.
     address: std::net::IpAddr,
-    /// It resigns; otherwise it becomes MASTER.
+    /// The sender resigns; otherwise it becomes MASTER.
     resigns: bool,
 }
 
@@ -173,7 +173,7 @@ impl Signs {
     }
 }
 
-/// The latest signs. Instances that change together show the same: one of them counts.
+/// The latest adverts. Those of instances that change state together count as one.
 fn latest(mut signs: Vec<Sign>) -> Vec<Sign> {
     signs.dedup_by(|next, sign| {
         let gap = next.at.micros.abs_diff(sign.at.micros);
@@ -182,8 +182,8 @@ fn latest(mut signs: Vec<Sign>) -> Vec<Sign> {
     signs.split_off(signs.len().saturating_sub(SIGNS))
 }
 
-/// How far the clock of `other` is ahead of that of `first` in microseconds, and how many adverts show it:
-/// the difference that most of them agree on, of several the smallest.
+/// How far the clock of `other` is ahead of that of `first` in microseconds, and how many adverts show it. This is the
+/// offset that most adverts agree on; in a tie, the smallest.
 fn difference(first: &Signs, other: &Signs) -> Option<(i64, usize)> {
     let pairs = |said: &[Sign], heard: &[Sign], sign: i64| -> Vec<i64> {
         let same = |a: &Sign, b: &Sign| (a.address, a.resigns) == (b.address, b.resigns);

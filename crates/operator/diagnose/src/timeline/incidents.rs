@@ -7,31 +7,30 @@ use control::{Severity, Timestamp};
 
 use super::{Incident, Moment};
 
-/// A longer silence ends an incident, in microseconds: a router waits for up to four seconds before it
-/// takes over.
+/// A longer gap ends an incident, in microseconds. A router waits for up to four seconds before it takes over.
 const SILENCE: u64 = 5_000_000;
-/// The longest incident, in microseconds: something that goes on and on is told again.
+/// The longest incident, in microseconds. Events that continue start a new one.
 const LONGEST: u64 = 60_000_000;
-/// After this silence a new cause begins an incident of its own, in microseconds.
+/// After a gap of this length a new cause starts its own incident, in microseconds.
 const SETTLED: u64 = 1_500_000;
 
-/// Of events of one kind that come from one role, so many are in an incident.
+/// Maximum number of events of one kind and role in an incident.
 const MAX_SHOWN: usize = 8;
 
 /// How likely an event is to have caused others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// Somebody or something from outside did it.
+    /// An operator's command or an external event.
     Cause,
-    /// The network or other nodes show it.
+    /// Something observed on the network or on other nodes.
     Sign,
-    /// It follows from others.
+    /// A result of other events.
     Consequence,
 }
 
 fn rank(moment: &Moment) -> Rank {
     match moment.event.kind.as_str() {
-        // The balancer tells of the check as well; a proxy says both in one event.
+        // The balancer has a separate event for the check; a proxy reports both in one event.
         "server-up" | "server-down" if moment.role == PROXY => Rank::Cause,
         "order" | "reloaded" | "reload-refused" | "died" | "cut-off" | "orphaned" | "stopping"
         | "upgraded" | "clock-set" | "stood-still" | "tracker-down" | "tracker-up"
@@ -51,7 +50,7 @@ fn rank(moment: &Moment) -> Rank {
     }
 }
 
-/// Groups events, which are in the order of time.
+/// Groups events, which must be sorted by time.
 pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
     let mut incidents: Vec<Incident> = Vec::new();
     for moment in moments {
@@ -69,12 +68,12 @@ pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
     fold(incidents)
 }
 
-/// The same incident again within this time is told once, in microseconds.
+/// An incident that repeats within this time is reported once, in microseconds.
 const AGAIN: u64 = 600_000_000;
-/// What comes and goes are two incidents in turn, or three.
+/// Number of earlier incidents that are searched for a repetition: flapping alternates between two or three.
 const IN_TURN: usize = 3;
 
-/// Joins incidents that are the same.
+/// Merges repetitions of an incident.
 fn fold(all: Vec<Incident>) -> Vec<Incident> {
     let mut folded: Vec<(BTreeSet<String>, Incident)> = Vec::new();
     for incident in all {
@@ -105,14 +104,14 @@ fn belongs(events: &[Moment], next: &Moment) -> bool {
 }
 
 impl Moment {
-    /// What it says, without what differs each time: all numbers, unless somebody ordered them.
+    /// A key for detecting repetitions: the event's text without numbers, except in commands and reloads.
     pub(super) fn gist(&self) -> String {
         let event = &self.event;
         let mut text = format!("{} {}", event.kind, self.words());
         if !matches!(event.kind.as_str(), "order" | "reloaded" | "reload-refused") {
             text.retain(|c| !c.is_ascii_digit());
         }
-        // Nodes, instances and servers are often told apart by a number only.
+        // The names of nodes, instances and servers often differ only by a number.
         format!("{} {text} {}", self.node, event.subject.as_deref().unwrap_or_default())
     }
 }
@@ -122,14 +121,14 @@ impl Incident {
         self.events.iter().map(|moment| moment.at).min().unwrap_or_default()
     }
 
-    /// When the last event of it happened, the last time.
+    /// The time of the last event of its last repetition.
     fn end(&self) -> Timestamp {
         let last = self.events.iter().map(|moment| moment.at).max();
         self.last.or(last).unwrap_or_default()
     }
 
-    /// Leaves out what only repeats others: of many events of one kind the first ones stay, and those about
-    /// `name`. Transitions of virtual routers always do.
+    /// Omits repetitive events. Of many events of one kind, keeps the first ones and those about `name`. Transitions of
+    /// virtual routers are always kept.
     pub(super) fn shorten(&mut self, name: Option<&str>) {
         let mut told: HashMap<(String, String, String), usize> = HashMap::new();
         let before = self.events.len();
@@ -143,7 +142,7 @@ impl Incident {
         self.alike = before - self.events.len();
     }
 
-    /// The worst of its events.
+    /// The highest severity of its events.
     pub fn severity(&self) -> Severity {
         self.events.iter().map(|moment| moment.event.severity).max().unwrap_or(Severity::Info)
     }

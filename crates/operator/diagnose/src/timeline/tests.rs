@@ -7,7 +7,7 @@ use control::journal::What;
 
 use super::*;
 
-/// Seconds of the monotonic and of the wall clock.
+/// The wall clock time at which the monotonic clock is 0, in seconds.
 const EPOCH: f64 = 1_795_263_000.0;
 
 fn stamp(seconds: f64) -> Timestamp {
@@ -131,7 +131,7 @@ fn what_is_not_asked_for_is_left_out() {
 
 #[test]
 fn a_clock_that_is_set_moves_no_event_to_another_place() {
-    // An hour behind at first; then somebody sets it.
+    // The clock is an hour behind at first, and is then corrected.
     let entries = vec![
         event("lb1", 10.0, -3600.0, "started", "first"),
         event("lb1", 20.0, -3600.0, "order", "second"),
@@ -150,7 +150,7 @@ fn at(address: &str) -> Option<IpAddr> {
     Some(address.parse().unwrap())
 }
 
-/// lb1 hands over to lb2, whose clock is `wrong`; later it comes back.
+/// lb1 hands over to lb2, whose clock is off by `wrong` seconds.
 fn handover(wrong: f64) -> Vec<Entry> {
     let (one, two) = (at("198.51.100.11"), at("198.51.100.12"));
     let heard = |mut entry: Entry, peer| {

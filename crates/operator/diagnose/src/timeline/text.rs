@@ -8,7 +8,7 @@ use control::{Severity, Timestamp, span};
 use super::{Incident, Moment, Timeline};
 use crate::text::fill;
 
-/// Where texts begin.
+/// The indentation of continuation lines.
 const INDENT: usize = 4;
 
 impl Timeline {
@@ -152,7 +152,7 @@ impl Moment {
                 format!("{name} {from} → {to}")
             }
             (Some(name), ..) => {
-                // The log names the instance in brackets before its lines.
+                // Log messages start with the instance's name in parentheses.
                 let plain = event.message.strip_prefix(&format!("({name}) "));
                 plain.map_or_else(|| event.message.clone(), |plain| format!("{name} {plain}"))
             }

@@ -55,7 +55,7 @@ fn proxy(text: &str) -> (SourceMap, Config) {
     (loaded.sources, config)
 }
 
-/// Names of the findings, with the characters that each points at.
+/// The names of the findings, each with the text that it points at.
 fn names(told: &Report) -> Vec<String> {
     let place =
         |it: &diagnose::Finding| told.sources.text(it.primary.as_ref().unwrap().span).to_owned();

@@ -59,8 +59,8 @@ pub(super) fn wait_drained(
     }
 }
 
-/// The names of the virtual and real servers that were seen draining. After a reload they may not answer to the
-/// DNS name any more, and have clients again.
+/// The names of the virtual and real servers that were seen draining. After a reload they may no longer match the DNS
+/// name, and may get clients again.
 type Followed = HashSet<(String, String)>;
 
 /// Connection counts in the kernel.
@@ -79,7 +79,7 @@ struct Left {
     draining: usize,
     /// A server with another override, or none.
     other: Option<String>,
-    /// A server that goes on as the sorry server.
+    /// A server that stays in use as the sorry server.
     sorry: Option<String>,
 }
 
@@ -88,7 +88,7 @@ enum Verdict<'a> {
     /// No connection is open, or the deadline has passed. Also for a server that a reload has
     /// removed.
     Drained,
-    /// It goes on.
+    /// The drain is still in progress.
     Waits,
     /// This server is not draining.
     Ended(&'a str),
@@ -110,7 +110,7 @@ impl Left {
                 left.sorry = Some(r.name.clone());
             }
             match r.order {
-                // A drain leaves a disabled server as it is: out.
+                // A drain leaves a disabled server disabled.
                 Some(
                     balancing::Override::Drain { finished: true, .. }
                     | balancing::Override::Disable,
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(first_look(&both, "10.0.0.3").verdict(), Verdict::Drained);
         let disabled = farm(vec![real(2, Some(balancing::Override::Disable))]);
         assert_eq!(first_look(&disabled, "all").verdict(), Verdict::Drained);
-        // One that a reload has removed has no connections of ours.
+        // A server that a reload has removed has no connections.
         assert_eq!(first_look(&both, "10.0.0.4").verdict(), Verdict::Drained);
     }
 

@@ -187,7 +187,7 @@ impl<'a> Row<'a> {
         self.known(nodes).map(cells).collect()
     }
 
-    /// Its overrides in words, each once.
+    /// The descriptions of its overrides, without duplicates.
     fn notes(&self, nodes: &[NodeServers], now: Timestamp) -> Vec<String> {
         let servers = self.known(nodes).filter_map(|(_, view)| view);
         let records =

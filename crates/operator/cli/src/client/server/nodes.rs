@@ -10,7 +10,7 @@ use overrides::standalone;
 
 use crate::cli::server::Scope;
 
-/// Time for a command. The daemon waits less for roles and other nodes.
+/// The timeout for a command. The daemon's timeouts for roles and other nodes are shorter.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes that a command is for.

@@ -18,11 +18,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node may fail to respond, as it does during a restart.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// What one poll shows.
+/// The result of one poll.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
     Drained,
-    /// The open connections, in words.
+    /// A description of the open connections.
     Open(String),
     /// Why the connections of a node are not known.
     Unknown(String),

@@ -24,18 +24,18 @@ pub(super) struct Sample {
     pub(super) nodes: Nodes,
 }
 
-/// Everything that is shown. Rates are for each second.
+/// All displayed values. Rates are per second.
 #[derive(Debug, Serialize)]
 pub(super) struct Figures {
     pub(super) node: String,
     pub(super) time: Timestamp,
     /// Requests, and sessions in mode tcp, of all proxies.
     pub(super) requests: f64,
-    /// Those that failed.
+    /// Failed requests.
     pub(super) errors: f64,
     pub(super) bytes_in: f64,
     pub(super) bytes_out: f64,
-    /// Clients' connections.
+    /// Open client connections.
     pub(super) connections: u64,
     pub(super) latency: Latency,
     /// Worst first.
@@ -44,8 +44,7 @@ pub(super) struct Figures {
     pub(super) services: Vec<Service>,
 }
 
-/// Within which time, in milliseconds, half and 95 % of all requests were answered. `None`: they are too few to
-/// tell, or no requests.
+/// The median and the 95th percentile of the response time, in milliseconds. `None`: there are too few requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Latency {
     pub(super) p50: Option<u64>,
@@ -57,16 +56,16 @@ pub(super) struct Latency {
 pub(super) struct VirtualIp {
     pub(super) address: String,
     pub(super) instance: String,
-    /// The nodes that are MASTER: one, if all is well.
+    /// The nodes that are MASTER; normally one.
     pub(super) holders: Vec<String>,
     /// Name, state and priority of each node.
     pub(super) nodes: Vec<(String, Option<State>, u8)>,
 }
 
 impl VirtualIp {
-    /// Whether it is sure that no node has it.
+    /// Whether it is certain that no node has the address.
     pub(super) fn is_nobodys(&self) -> bool {
-        // A node that knows of no other one cannot tell.
+        // With only one known node, another one may have it.
         self.holders.is_empty()
             && self.nodes.len() > 1
             && self.nodes.iter().all(|(_, state, _)| state.is_some())
@@ -78,7 +77,7 @@ impl VirtualIp {
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) state: String,
-    /// It does not serve, and nobody wanted it so.
+    /// It is down, and not because of an override.
     pub(super) is_down: bool,
     /// Requests, sessions or connections.
     pub(super) requests: f64,
@@ -90,7 +89,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// How bad it is: 2 it is down, 1 a server of it is down or requests fail, 0 all is well.
+    /// 2: it is down; 1: one of its servers is down, or requests fail; 0: healthy.
     pub(super) fn trouble(&self) -> u8 {
         match self.is_down {
             true => 2,
@@ -102,7 +101,7 @@ impl Service {
     }
 }
 
-/// What grows, as a rate. After a restart it begins again at 0.
+/// Turns counters into rates over this many seconds. After a restart, a counter starts again at 0.
 struct Rate(f64);
 
 impl Rate {
@@ -176,7 +175,7 @@ impl Figures {
     }
 }
 
-/// Answers since an earlier moment, in their classes.
+/// The responses since an earlier sample, by latency bucket.
 fn since(before: &[u64], now: &[u64]) -> Vec<u64> {
     let before = before.iter().chain(std::iter::repeat(&0));
     now.iter().zip(before).map(|(now, before)| now.saturating_sub(*before)).collect()
@@ -241,7 +240,7 @@ fn virtual_server(now: &VirtualServer, before: Option<&Balancing>, rate: &Rate) 
     }
 }
 
-/// Who has which address, as far as this node knows.
+/// The virtual IPs and their holders, as far as this node knows.
 fn virtual_ips(nodes: &Nodes) -> Vec<VirtualIp> {
     let mut all: Vec<(&Router, VirtualIp)> = Vec::new();
     for node in &nodes.nodes {
@@ -263,7 +262,7 @@ fn virtual_ips(nodes: &Nodes) -> Vec<VirtualIp> {
         }
     }
     let mut all: Vec<_> = all.into_iter().map(|(_, it)| it).collect();
-    // Stable: those without trouble stay in their order.
+    // The sort is stable, so healthy ones keep their order.
     all.arrange_by_key(|it| it.holders.len() == 1);
     all
 }
@@ -329,7 +328,7 @@ pub(super) mod tests {
     #[test]
     fn a_node_that_is_known_by_its_adverts_has_the_same_address() {
         let mut nodes = sample(Instant::now(), 0).nodes;
-        // Nodes tell each other's consoles nothing unless that is configured.
+        // Nodes exchange summaries only if that is configured.
         nodes.nodes[0].routers[0].address = String::new();
         nodes.nodes.swap(0, 1);
         let seen = virtual_ips(&nodes);
@@ -351,7 +350,7 @@ pub(super) mod tests {
         assert_eq!(api.latency, Latency { p50: Some(3), p95: Some(3) });
         assert_eq!(figures.latency, api.latency);
         assert_eq!(figures.virtual_ips[0].holders, ["lb1"]);
-        // The counters of a proxy that was started again begin at 0.
+        // The counters of a restarted proxy start at 0.
         let start = Instant::now();
         let after = Figures::new(&sample(start, 300), &sample(start + Duration::from_secs(1), 50));
         assert_eq!(after.requests, 50.0);

@@ -9,14 +9,14 @@ use super::super::tail::time;
 use super::figures::{Figures, Latency, OVERRIDDEN, Service, VirtualIp};
 use super::screen::Key;
 
-/// What a picture has for columns where no terminal says it.
+/// The number of columns without a terminal.
 const WIDTH: usize = 100;
 
-/// A line, and how it stands out.
+/// A line of output and its colour.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) text: String,
-    /// The number of a colour.
+    /// An ANSI colour number.
     colour: Option<u8>,
 }
 
@@ -29,7 +29,7 @@ impl Line {
         Self { text: text.into(), colour: Some(colour) }
     }
 
-    /// With its colour, if the terminal has any.
+    /// The text, with its colour if `on` is set.
     pub(super) fn painted(&self, on: bool) -> String {
         match self.colour {
             Some(colour) => painted(&self.text, colour, on),
@@ -38,7 +38,7 @@ impl Line {
     }
 }
 
-/// What comes first.
+/// The sort order of services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Order {
     #[default]
@@ -77,12 +77,12 @@ impl Order {
     }
 }
 
-/// How somebody looks at the figures.
+/// The state of the display, which keys change.
 #[derive(Debug, Default)]
 pub(super) struct View {
     order: Order,
     pub(super) is_paused: bool,
-    /// Lines of the table of services that are passed over.
+    /// The scroll offset in the table of services.
     passed: usize,
     /// Why there are no new figures.
     pub(super) trouble: Option<String>,
@@ -102,7 +102,7 @@ impl View {
         }
     }
 
-    /// The picture. Without a size all of it.
+    /// Renders the view. Without a size, nothing is cut off.
     pub(super) fn lines(&mut self, figures: &Figures, size: Option<(u16, u16)>) -> Vec<Line> {
         let (columns, rows) = size.map_or((WIDTH, usize::MAX), |(columns, rows)| {
             (usize::from(columns), usize::from(rows))
@@ -188,7 +188,7 @@ impl View {
     }
 }
 
-/// Adds a part after an empty line: at most so many lines, and how many there are besides.
+/// Adds a part after an empty line. Beyond `most` lines, it is cut off with a count of the rest.
 fn add(lines: &mut Vec<Line>, mut part: Vec<Line>, most: usize) {
     if part.is_empty() {
         return;
@@ -243,14 +243,14 @@ fn service_line(service: &Service, indent: &str, columns: usize) -> Line {
     }
 }
 
-/// A row of the table: the name gets what the others leave.
+/// A row of the table. The name gets the remaining width.
 fn row(columns: usize, [name, state, requests, errors, p50, p95, open]: [&str; 7]) -> String {
     let width = columns.saturating_sub(54).clamp(12, 40);
     let (name, state) = (cut(name, width), cut(state, 10));
     format!("{name:<width$}  {state:<10}  {requests:>7} {errors:>6} {p50:>7} {p95:>7} {open:>7}")
 }
 
-/// At most so many characters.
+/// Truncates a text to `most` characters.
 fn cut(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.to_owned();
@@ -258,7 +258,7 @@ fn cut(text: &str, most: usize) -> String {
     text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
 }
 
-/// A number for each second.
+/// Formats a rate per second.
 fn rate(value: f64) -> String {
     match value {
         0.0 => "0".to_owned(),

@@ -13,14 +13,14 @@ use super::picture::Line;
 
 const KEYS: Token = Token(1);
 const SIGNALS: Token = Token(2);
-/// How often the terminal's size and new figures are looked for.
+/// The interval between checks of the terminal's size and for new figures.
 const TICK: Duration = Duration::from_millis(200);
 
-/// The other screen, without a cursor; and back.
+/// Switch to the alternate screen and hide the cursor, and the reverse.
 const BEGIN: &str = "\x1b[?1049h\x1b[?25l";
 const END: &str = "\x1b[?25h\x1b[?1049l";
 
-/// What somebody wants.
+/// The command of a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     Quit,
@@ -43,7 +43,7 @@ impl Key {
     }
 }
 
-/// Whether there is somebody who looks, and can press keys.
+/// Whether standard input and output are an interactive terminal.
 pub(super) fn is_possible() -> bool {
     let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
     io::stdout().is_terminal() && io::stdin().is_terminal() && !is_dumb
@@ -54,7 +54,7 @@ pub(super) fn size() -> (u16, u16) {
     sys::terminal::size().unwrap_or((80, 24))
 }
 
-/// The terminal while it is ours.
+/// Controls the terminal until it is dropped.
 pub(super) struct Screen {
     events: EventLoop,
     signals: Signals,
@@ -66,7 +66,7 @@ impl Screen {
         let events = EventLoop::new(Clock::Monotonic)?;
         events.register(&signals, SIGNALS, Interest::Readable)?;
         events.register(io::stdin(), KEYS, Interest::Readable)?;
-        // What a panic says is to stand on the usual screen.
+        // A panic message must appear on the normal screen.
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             close();
@@ -93,7 +93,7 @@ impl Screen {
         write(&text)
     }
 
-    /// Waits a moment for a key.
+    /// Waits for a key for up to one tick.
     pub(super) fn key(&mut self) -> io::Result<Option<Key>> {
         let mut ready = Vec::new();
         let until = self.events.now() + TICK.as_nanos() as u64;
@@ -106,7 +106,7 @@ impl Screen {
         }
         let mut bytes = [0; 16];
         match io::stdin().read(&mut bytes)? {
-            // The terminal has gone.
+            // The terminal was closed.
             0 => Ok(Some(Key::Quit)),
             length => Ok(Key::read(&bytes[..length])),
         }
