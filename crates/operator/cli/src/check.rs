@@ -58,12 +58,12 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         config_id: ids.get(node).or(ids.first()).map(String::as_str),
         for_reload: false,
     };
-    let look = || -> Vec<Checked> {
+    let check_all = || -> Vec<Checked> {
         nodes.iter().enumerate().map(|(at, it)| check(it, &texts, &scope(at))).collect()
     };
     let colour = terminal::colour(options.color);
     if options.fix.fix
-        && let Err(status) = fix::run(look, &texts, options.fix, colour)
+        && let Err(status) = fix::run(check_all, &texts, options.fix, colour)
     {
         return status;
     }
@@ -71,32 +71,33 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
     if json {
         process::output::reserve();
     }
-    let form = Form { json, style: Style { colour, width: terminal::WIDTH } };
-    let checked = look();
-    let mut told: Vec<RenderedFindings> = checked.iter().flat_map(|it| tell(it, form)).collect();
+    let output = Output { json, style: Style { colour, width: terminal::WIDTH } };
+    let checked = check_all();
+    let mut rendered: Vec<RenderedFindings> =
+        checked.iter().flat_map(|it| render_node(it, output)).collect();
     if options.pair && unreadable.is_empty() {
-        told.extend(compare(&checked, form));
+        rendered.extend(compare(&checked, output));
         if ids.len() < 2 && checked.iter().any(has_id_lines) {
             let summary =
                 "@ID lines were read with the same ID for all nodes: give -i once per node\n";
-            told.push(RenderedFindings {
+            rendered.push(RenderedFindings {
                 summary: summary.to_owned(),
                 ..RenderedFindings::default()
             });
         }
     }
     process::output::print(&if json {
-        let all: Vec<&render::Record> = told.iter().flat_map(|it| &it.records).collect();
+        let all: Vec<&render::Record> = rendered.iter().flat_map(|it| &it.records).collect();
         // Strings and numbers can always be serialised.
         serde_json::to_string_pretty(&all).unwrap_or_default() + "\n"
     } else {
-        let texts = told.iter().map(|it| it.text.as_str());
-        texts.chain(told.iter().map(|it| it.summary.as_str())).collect()
+        let texts = rendered.iter().map(|it| it.text.as_str());
+        texts.chain(rendered.iter().map(|it| it.summary.as_str())).collect()
     });
     if !unreadable.is_empty() {
         return UNREADABLE;
     }
-    match told.iter().filter_map(|it| it.worst).max() {
+    match rendered.iter().filter_map(|it| it.worst).max() {
         Some(Severity::Error) => FOUND,
         Some(Severity::Warning | Severity::Deprecated) if options.strict => WARNED,
         _ => 0,
@@ -113,32 +114,37 @@ fn has_id_lines(node: &Checked) -> bool {
 }
 
 /// Renders the findings about the files of a node.
-fn tell(node: &Checked, form: Form) -> Vec<RenderedFindings> {
-    let mut told = Vec::new();
+fn render_node(node: &Checked, output: Output) -> Vec<RenderedFindings> {
+    let mut rendered = Vec::new();
     let mut names: Vec<String> = Vec::new();
     if let Some(file) = &node.failover {
         names.push(file.path.display().to_string());
-        told.push(RenderedFindings::new(&names[0], &file.findings, &file.loaded.sources, form));
+        rendered.push(RenderedFindings::new(
+            &names[0],
+            &file.findings,
+            &file.loaded.sources,
+            output,
+        ));
     }
     if let Some(file) = &node.proxy {
         let all = std::iter::once(&file.path).chain(&file.more);
         let name = all.map(|it| it.display().to_string()).collect::<Vec<_>>().join(" and ");
-        told.push(RenderedFindings::new(&name, &file.findings, &file.sources, form));
+        rendered.push(RenderedFindings::new(&name, &file.findings, &file.sources, output));
         names.push(name);
     }
     if let Some(both) = node.together.as_ref().filter(|it| !it.findings.is_empty()) {
-        told.push(RenderedFindings::new(
+        rendered.push(RenderedFindings::new(
             &names.join(" with "),
             &both.findings,
             &both.sources,
-            form,
+            output,
         ));
     }
-    told
+    rendered
 }
 
 /// Renders the conflicts between the nodes.
-fn compare(nodes: &[Checked], form: Form) -> Vec<RenderedFindings> {
+fn compare(nodes: &[Checked], output: Output) -> Vec<RenderedFindings> {
     const NAME: &str = "together";
     let failover: Vec<_> = nodes.iter().filter_map(|it| it.failover.as_ref()).collect();
     let sides: Vec<pair::Node<'_>> = failover
@@ -159,35 +165,35 @@ fn compare(nodes: &[Checked], form: Form) -> Vec<RenderedFindings> {
         .collect();
     let models: Vec<_> = failover.iter().map(|it| &it.model).collect();
     let proxies = diagnose::compare(&proxies, &models);
-    let mut told = Vec::new();
+    let mut rendered = Vec::new();
     if !virtual_routers.diagnostics.is_empty() {
-        told.push(RenderedFindings::new(
+        rendered.push(RenderedFindings::new(
             NAME,
             &virtual_routers.diagnostics,
             &virtual_routers.sources,
-            form,
+            output,
         ));
     }
     if !proxies.findings.is_empty() {
-        told.push(RenderedFindings::new(NAME, &proxies.findings, &proxies.sources, form));
+        rendered.push(RenderedFindings::new(NAME, &proxies.findings, &proxies.sources, output));
     }
-    if told.is_empty() {
+    if rendered.is_empty() {
         let is_unread = |it: &Checked| it.proxy.as_ref().is_some_and(|it| it.config.is_none());
         let verdict = match nodes.iter().any(is_unread) {
             true => "not compared, because a haproxy.cfg has errors",
             false => "no conflicts",
         };
-        told.push(RenderedFindings {
+        rendered.push(RenderedFindings {
             summary: format!("{NAME}: {verdict}\n"),
             ..RenderedFindings::default()
         });
     }
-    told
+    rendered
 }
 
 /// How findings are printed.
 #[derive(Clone, Copy)]
-struct Form {
+struct Output {
     json: bool,
     style: Style,
 }
@@ -206,21 +212,21 @@ impl RenderedFindings {
         name: &str,
         findings: &[Finding<L>],
         sources: &SourceMap,
-        form: Form,
+        output: Output,
     ) -> Self {
         let (mut text, mut records) = (String::new(), Vec::new());
-        if form.json {
+        if output.json {
             // Repeated findings are not grouped, because an editor marks each location.
             records.extend(findings.iter().map(|it| render::record(it, sources)));
         } else {
             for group in repeated(findings) {
-                text += &render::group(&group, sources, form.style);
+                text += &render::group(&group, sources, output.style);
                 text += "\n\n";
             }
         }
         let counts = render::summary(findings);
         let mut summary = format!("{name}: {counts}\n");
-        if summary.chars().count() > form.style.width {
+        if summary.chars().count() > output.style.width {
             summary = format!("{name}:\n    {counts}\n");
         }
         Self { text, summary, records, worst: findings.iter().map(|it| it.severity).max() }

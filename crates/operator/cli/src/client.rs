@@ -28,15 +28,15 @@ pub(crate) use self::events::events;
 pub(crate) use self::handover::handover;
 pub(crate) use self::recent::recent;
 pub(crate) use self::server::{run as server, weight};
-pub(crate) use self::tail::{Look, tail};
-pub(crate) use self::top::{Shown, top};
+pub(crate) use self::tail::{TailFormat, tail};
+pub(crate) use self::top::{TopFormat, top};
 pub(crate) use self::upgrade::upgrade;
 
 /// The timeout for a health check. Monitoring systems do not wait longer.
-const ANSWER: Duration = Duration::from_secs(10);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long `status` waits for the journals, whose disk may hang, and for the other nodes.
-const NODES: Duration = Duration::from_secs(4);
+const NODES_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The output of `standfast status`.
 pub(crate) struct Overview {
@@ -67,13 +67,13 @@ pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
                  The proxy is running: use `standfast doctor` for its problems and `standfast top` \
                  for its state\n"
             );
-            troubles(&mut text, &problems_without_daemon());
+            write_problems(&mut text, &problems_without_daemon());
             Error::Refused(text.trim_end().to_owned())
         }
         error => error,
     })?;
     let is_split = status.failover.as_ref().is_some_and(Snapshot::is_split);
-    let nodes = nodes(api, NODES);
+    let nodes = nodes(api, NODES_TIMEOUT);
     let text = match json {
         true => pretty(&WithDrift {
             status: &status,
@@ -88,8 +88,8 @@ pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
 /// plugin: 0 it works, 2 it does not, 3 the daemon does not respond.
 pub(crate) fn check(api: &Api, health_only: bool) -> (String, u8) {
     let health: Result<Health, Error> = api
-        .ask("GET", "/v1/health", None::<&()>, ANSWER)
-        .and_then(|answer| answer.value(&[200, 503]));
+        .ask("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT)
+        .and_then(|response| response.value(&[200, 503]));
     let others = if health_only { Vec::new() } else { problems(api).unwrap_or_default() };
     let mut found: Vec<String> = (others.into_iter().filter(needs_operator))
         .map(|it| [it.subject, it.what, it.why].join(": ").trim_matches([':', ' ']).to_owned())
@@ -119,13 +119,13 @@ fn needs_operator(problem: &Problem) -> bool {
 }
 
 /// Whether a daemon responds, whatever its process name.
-pub(crate) fn answers(api: &Api) -> bool {
-    api.ask("GET", "/v1/health", None::<&()>, ANSWER).is_ok()
+pub(crate) fn responds(api: &Api) -> bool {
+    api.ask("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT).is_ok()
 }
 
 /// All problems that this node's daemon and proxies report, worst first; then the drift in the group.
 pub(crate) fn problems(api: &Api) -> Result<Vec<Problem>, Error> {
-    match nodes(api, ANSWER) {
+    match nodes(api, HEALTH_TIMEOUT) {
         Ok(nodes) => {
             let own = nodes.nodes.iter().take(1).flat_map(|it| it.problems.clone());
             Ok(own.chain(drift::of_others(&nodes)).collect())
@@ -182,12 +182,12 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
         out.push_str(&format!("! drift was not checked: {error}\n"));
         Nodes::default()
     });
-    troubles_of_proxies(&mut out, status);
+    write_proxy_problems(&mut out, status);
     if let Some(problem) = missing_proxy(&nodes, status).or_else(|| crashed_proxy(&nodes, status)) {
-        diagnose::text::trouble(&mut out, &problem, now());
+        diagnose::text::write_problem(&mut out, &problem, now());
     }
     for problem in drift::all(&nodes) {
-        diagnose::text::trouble(&mut out, &problem, now());
+        diagnose::text::write_problem(&mut out, &problem, now());
     }
     let full = inspect::host::full_folders();
     if let Some(first) = full.first() {
@@ -231,23 +231,23 @@ fn from_journals(nodes: &Nodes, kind: Kind) -> Option<Problem> {
 }
 
 /// Number of problems of the proxies in the overview.
-const MOST_TROUBLES: usize = 10;
+const MAX_PROBLEMS: usize = 10;
 
-fn troubles_of_proxies(out: &mut String, status: &Status) {
+fn write_proxy_problems(out: &mut String, status: &Status) {
     let mut all = console::problems::of_proxies(&status.proxies, now());
     all.retain(|it| !it.kind.is_some_and(Kind::is_drift));
     if status.proxies.iter().any(|proxy| !proxy.silent) {
         all.extend(console::problems::of_certificates(&proxies::certificates(), now()));
         all.arrange_by_key(|problem| problem.weight);
     }
-    troubles(out, &all);
+    write_problems(out, &all);
 }
 
-fn troubles(out: &mut String, all: &[Problem]) {
-    for problem in all.iter().take(MOST_TROUBLES) {
-        diagnose::text::trouble(out, problem, now());
+fn write_problems(out: &mut String, all: &[Problem]) {
+    for problem in all.iter().take(MAX_PROBLEMS) {
+        diagnose::text::write_problem(out, problem, now());
     }
-    if let Some(more @ 1..) = all.len().checked_sub(MOST_TROUBLES) {
+    if let Some(more @ 1..) = all.len().checked_sub(MAX_PROBLEMS) {
         out.push_str(&format!("! and {more} more: standfast top\n"));
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use console::problems::PROXY;
 use control::overview::{Kind, Problem, Weight};
-use diagnose::machine::{self, Complaint, Examination, Severity, Subject};
+use diagnose::machine::{self, Examination, HostFinding, Severity, Subject};
 use findings::files::ReadError;
 use haproxy_cfg::model::Config;
 use inspect::configuration::Checked;
@@ -28,8 +28,8 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     }
     let (checked, found) = configuration::read(&options.files, &configuration::Scope::default());
     // A machine without any configuration file can be checked too.
-    let is_there = |(_, error): &(PathBuf, ReadError)| !matches!(error, ReadError::Missing);
-    if !options.files.is_empty() || found.unreadable.iter().any(is_there) {
+    let exists = |(_, error): &(PathBuf, ReadError)| !matches!(error, ReadError::Missing);
+    if !options.files.is_empty() || found.unreadable.iter().any(exists) {
         for (path, error) in &found.unreadable {
             eprintln!("{}: {error}", path.display());
         }
@@ -40,58 +40,59 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let empty = Model::default();
     let model = checked.iter().find_map(|it| it.failover.as_ref()).map_or(&empty, |it| &it.model);
     let proxy = checked.iter().find_map(|it| it.proxy.as_ref()).and_then(|it| it.config.as_ref());
-    let mut facts = host::gather(model, proxy);
+    let mut snapshot = host::gather(model, proxy);
     if proxy.is_none() && checked.iter().any(|it| it.proxy.is_some()) {
-        facts
+        snapshot
             .unseen
             .extend(["proxy", "certificates"].map(|it| (it, "haproxy.cfg has errors".to_owned())));
     }
-    facts.daemon_answers = client::answers(&options.daemon.api());
-    if facts.original_daemon().is_some() {
+    snapshot.daemon_answers = client::responds(&options.daemon.api());
+    if snapshot.original_daemon().is_some() {
         let why = "the original Keepalived is running: see journalctl -u keepalived";
-        facts.unseen.push(("state of virtual IPs", why.to_owned()));
+        snapshot.unseen.push(("state of virtual IPs", why.to_owned()));
     }
     let problems = client::problems(&options.daemon.api()).unwrap_or_else(|error| {
-        facts.unseen.push(("running daemon", error.to_string()));
-        of_silence(&error).into_iter().collect()
+        snapshot.unseen.push(("running daemon", error.to_string()));
+        unresponsive_daemon(&error).into_iter().collect()
     });
-    if !facts.barriers.is_empty() || problems.iter().any(|it| it.kind == Some(Kind::TwoMasters)) {
+    if !snapshot.barriers.is_empty() || problems.iter().any(|it| it.kind == Some(Kind::TwoMasters))
+    {
         // A duplicate virtual IP is only a consequence of these problems.
         let is_virtual = |ip: IpAddr| {
             model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip() == ip)
         };
-        facts.answers.retain(|it| !is_virtual(it.address.into()));
+        snapshot.answers.retain(|it| !is_virtual(it.address.into()));
     }
-    let mut examination = machine::examine(&Subject { facts: &facts, model, proxy });
+    let mut examination = machine::examine(&Subject { host: &snapshot, model, proxy });
     // Current problems come before potential ones.
-    let known = |it: &&Problem| examination.complaints.iter().any(|old| old.what == it.what);
-    let is_duplicate = examination.complaints.iter().any(|it| it.name == "duplicate-address");
-    let complaint = |it: &Problem| match it.kind {
+    let known = |it: &&Problem| examination.findings.iter().any(|old| old.what == it.what);
+    let is_duplicate = examination.findings.iter().any(|it| it.name == "duplicate-address");
+    let finding = |it: &Problem| match it.kind {
         // The daemon detects a proxy only by its socket.
         Some(Kind::LostProxy) if host::runs_original_proxy() => None,
-        Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
+        Some(Kind::LostProxy) => machine::unreachable_proxy(&snapshot).or_else(|| of_daemon(it)),
         // The host checks determine whether a proxy should be running.
         Some(Kind::StoppedProxy) => None,
         // A stalled node continues to reply to ARP requests for its addresses.
         Some(Kind::SilentNode) if is_duplicate => {
-            Some(Complaint { severity: Severity::Error, ..of_daemon(it)? })
+            Some(HostFinding { severity: Severity::Error, ..of_daemon(it)? })
         }
         _ => of_daemon(it),
     };
-    let news = problems.iter().filter(|it| !known(it));
-    let (areas, news): (Vec<_>, Vec<_>) =
-        news.filter_map(|it| Some((area(it, proxy), complaint(it)?))).unzip();
-    examination.fine.retain(|it| !areas.contains(&Some(*it)));
-    examination.complaints.splice(..0, news);
-    examination.complaints.extend(checked.iter().flat_map(errors));
-    examination.complaints.extend(checked.iter().flat_map(hindrances));
-    examination.complaints.arrange_by_key(|it| std::cmp::Reverse(it.severity));
+    let new_findings = problems.iter().filter(|it| !known(it));
+    let (areas, new_findings): (Vec<_>, Vec<_>) =
+        new_findings.filter_map(|it| Some((area(it, proxy), finding(it)?))).unzip();
+    examination.passed.retain(|it| !areas.contains(&Some(*it)));
+    examination.findings.splice(..0, new_findings);
+    examination.findings.extend(checked.iter().flat_map(errors));
+    examination.findings.extend(checked.iter().flat_map(serious_warnings));
+    examination.findings.arrange_by_key(|it| std::cmp::Reverse(it.severity));
     process::output::print(&if options.json {
-        json(&examination, &facts.unseen)
+        json(&examination, &snapshot.unseen)
     } else {
-        text(&examination, &facts.unseen, terminal::colour(options.color))
+        text(&examination, &snapshot.unseen, terminal::colour(options.color))
     });
-    match examination.complaints.first().map(|it| it.severity) {
+    match examination.findings.first().map(|it| it.severity) {
         Some(Severity::Error) => FOUND,
         Some(Severity::Warning) if options.strict => WARNED,
         _ => 0,
@@ -110,7 +111,7 @@ fn area(problem: &Problem, proxy: Option<&Config>) -> Option<&'static str> {
 }
 
 /// The problem of a daemon that accepts the connection and does not respond.
-fn of_silence(error: &client::Error) -> Option<Problem> {
+fn unresponsive_daemon(error: &client::Error) -> Option<Problem> {
     let command = match error {
         client::Error::Suspended(pid) => format!("kill -CONT {pid}"),
         client::Error::Io(_) => "journalctl -u standfast -u keepalived -n 50".to_owned(),
@@ -122,7 +123,7 @@ fn of_silence(error: &client::Error) -> Option<Problem> {
 }
 
 /// Converts a problem that the daemon reports. Intended states are skipped.
-fn of_daemon(problem: &Problem) -> Option<Complaint> {
+fn of_daemon(problem: &Problem) -> Option<HostFinding> {
     let severity = match problem.weight {
         Weight::Outage => Severity::Error,
         Weight::Degraded => Severity::Warning,
@@ -141,7 +142,7 @@ fn of_daemon(problem: &Problem) -> Option<Complaint> {
         "" => "standfast status".to_owned(),
         command => command.to_owned(),
     };
-    Some(Complaint { name: "daemon-reports", severity, what, why, remedy: vec![remedy] })
+    Some(HostFinding { name: "daemon-reports", severity, what, why, remedy: vec![remedy] })
 }
 
 /// Capitalises a text and ends it with a full stop. A leading keyword is not capitalised.
@@ -154,7 +155,7 @@ fn sentence(text: &str) -> String {
 }
 
 /// A finding for each file with errors, because such a file does not run as written.
-fn errors(node: &Checked) -> Vec<Complaint> {
+fn errors(node: &Checked) -> Vec<HostFinding> {
     let is_error = |severity| severity == findings::Severity::Error;
     let failover = node.failover.as_ref().map(|it| {
         let count = it.findings.iter().filter(|it| is_error(it.severity)).count();
@@ -169,9 +170,9 @@ fn errors(node: &Checked) -> Vec<Complaint> {
         };
         (&it.path, count, command)
     });
-    let complaint = |(path, count, command): (&PathBuf, usize, String)| {
+    let finding = |(path, count, command): (&PathBuf, usize, String)| {
         let path = path.display();
-        Complaint {
+        HostFinding {
             name: "configuration-errors",
             severity: Severity::Error,
             what: format!("{path} has errors ({count})"),
@@ -179,15 +180,15 @@ fn errors(node: &Checked) -> Vec<Complaint> {
             remedy: vec![command],
         }
     };
-    failover.into_iter().chain(proxy).filter(|(_, count, _)| *count > 0).map(complaint).collect()
+    failover.into_iter().chain(proxy).filter(|(_, count, _)| *count > 0).map(finding).collect()
 }
 
 /// Warnings about keepalived.conf that mean that this node does not serve its virtual IPs.
-fn hindrances(node: &Checked) -> Vec<Complaint> {
+fn serious_warnings(node: &Checked) -> Vec<HostFinding> {
     const CODES: [Code; 2] =
         [Code::Setup(Setup::StrictSurprise), Code::Addresses(Addresses::SourceMissing)];
     let Some(file) = &node.failover else { return Vec::new() };
-    let complaint = |finding: &Diagnostic| Complaint {
+    let finding = |finding: &Diagnostic| HostFinding {
         name: "configuration-warns",
         severity: Severity::Warning,
         what: finding.message.clone(),
@@ -196,7 +197,7 @@ fn hindrances(node: &Checked) -> Vec<Complaint> {
     };
     let counts =
         |it: &&Diagnostic| it.severity == findings::Severity::Warning && CODES.contains(&it.code);
-    file.findings.iter().filter(counts).map(complaint).collect()
+    file.findings.iter().filter(counts).map(finding).collect()
 }
 
 fn json(examination: &Examination, unseen: &[(&'static str, String)]) -> String {
@@ -206,39 +207,39 @@ fn json(examination: &Examination, unseen: &[(&'static str, String)]) -> String 
         why: &'a str,
     }
     #[derive(Serialize)]
-    struct Answer<'a> {
-        findings: &'a [Complaint],
+    struct Document<'a> {
+        findings: &'a [HostFinding],
         fine: &'a [&'static str],
         not_examined: Vec<Unseen<'a>>,
     }
     let not_examined = unseen.iter().map(|(area, why)| Unseen { area, why }).collect();
-    let answer =
-        Answer { findings: &examination.complaints, fine: &examination.fine, not_examined };
+    let document =
+        Document { findings: &examination.findings, fine: &examination.passed, not_examined };
     // Strings can always be serialised.
-    serde_json::to_string_pretty(&answer).unwrap_or_default() + "\n"
+    serde_json::to_string_pretty(&document).unwrap_or_default() + "\n"
 }
 
 fn text(examination: &Examination, unseen: &[(&'static str, String)], colour: bool) -> String {
     let mut text = String::new();
-    for complaint in &examination.complaints {
-        let (word, number) = match complaint.severity {
+    for finding in &examination.findings {
+        let (word, number) = match finding.severity {
             Severity::Error => ("error", 1),
             Severity::Warning => ("warning", 3),
             Severity::Advice => ("advice", 6),
         };
-        let head = indented(&format!("{word}[{}]: {}", complaint.name, complaint.what), 0);
+        let head = indented(&format!("{word}[{}]: {}", finding.name, finding.what), 0);
         text += &head.replacen(word, &painted(word, number, colour), 1);
-        text += &indented(&complaint.why, 4);
-        for command in &complaint.remedy {
+        text += &indented(&finding.why, 4);
+        for command in &finding.remedy {
             // No line breaks, so that the command can be copied.
             text += &format!("    > {command}\n");
         }
         text.push('\n');
     }
-    if examination.complaints.is_empty() {
+    if examination.findings.is_empty() {
         text += "no problems found\n";
     }
-    text += &indented(&format!("passed: {}", examination.fine.join(", ")), 0);
+    text += &indented(&format!("passed: {}", examination.passed.join(", ")), 0);
     for (area, why) in unseen {
         text += &indented(&format!("not checked: {area} ({why})"), 0);
     }
@@ -250,22 +251,22 @@ mod tests {
     use super::*;
 
     fn examination() -> Examination {
-        let complaint = Complaint {
+        let finding = HostFinding {
             name: "clock-not-kept",
             severity: Severity::Warning,
-            what: "nothing keeps the clock right".into(),
-            why: "Certificates are judged by a wrong date.".into(),
+            what: "the clock is not synchronized".into(),
+            why: "Certificates are validated against a wrong date.".into(),
             remedy: vec!["timedatectl set-ntp true".into()],
         };
-        Examination { complaints: vec![complaint], fine: vec!["kernel"] }
+        Examination { findings: vec![finding], passed: vec!["kernel"] }
     }
 
     #[test]
-    fn people_get_the_finding_its_reason_and_the_command() {
+    fn text_has_finding_reason_and_command() {
         let unseen = [("firewall", "needs root".to_owned())];
         let expected = "\
-warning[clock-not-kept]: nothing keeps the clock right
-    Certificates are judged by a wrong date.
+warning[clock-not-kept]: the clock is not synchronized
+    Certificates are validated against a wrong date.
     > timedatectl set-ntp true
 
 passed: kernel
@@ -276,12 +277,12 @@ not checked: firewall (needs root)
     }
 
     #[test]
-    fn a_sentence_ends_once() {
+    fn sentence_gets_one_full_stop() {
         assert_eq!(["it is", "it is.", "is it?"].map(sentence), ["It is.", "It is.", "Is it?"]);
     }
 
     #[test]
-    fn programs_get_the_same() {
+    fn json_has_the_same_findings() {
         let value: serde_json::Value = serde_json::from_str(&json(&examination(), &[])).unwrap();
         assert_eq!(value["findings"][0]["severity"], "warning");
         assert_eq!(value["findings"][0]["remedy"][0], "timedatectl set-ntp true");

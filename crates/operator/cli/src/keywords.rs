@@ -18,14 +18,14 @@ const LIKELY: [BlockId; 7] = [
     BlockId::GlobalDefs,
 ];
 /// Maximum number of similar names that are listed.
-const MOST: usize = 25;
+const MAX_SIMILAR: usize = 25;
 
 /// A keyword in its block.
 type KeywordInBlock = (&'static Block, &'static Keyword);
 
 /// `standfast keywords [--haproxy] [WORD…]`
 pub(crate) fn run(words: &[String], of_haproxy: bool) -> u8 {
-    match if of_haproxy { haproxy::describe(&words.join(" ")) } else { answer(words) } {
+    match if of_haproxy { haproxy::describe(&words.join(" ")) } else { describe(words) } {
         Ok(text) => process::output::print(&text),
         Err(text) => {
             eprint!("{text}");
@@ -35,14 +35,14 @@ pub(crate) fn run(words: &[String], of_haproxy: bool) -> u8 {
 }
 
 /// Describes a keyword. `Err`: there is no such keyword, with suggestions.
-fn answer(words: &[String]) -> Result<String, String> {
+fn describe(words: &[String]) -> Result<String, String> {
     // `vrrp_instance.priority` and `vrrp_instance priority` are the same.
     let path: Vec<&str> =
         words.iter().flat_map(|it| it.split('.')).filter(|it| !it.is_empty()).collect();
     let Some((name, within)) = path.split_last() else { return Ok(overview()) };
     let all = || {
-        let places = blocks().flat_map(|block| block.keywords().map(move |it| (block, it)));
-        places.filter(|(block, _)| {
+        let keywords = blocks().flat_map(|block| block.keywords().map(move |it| (block, it)));
+        keywords.filter(|(block, _)| {
             within.iter().all(|part| block.title.split(' ').any(|word| word == *part))
         })
     };
@@ -50,12 +50,12 @@ fn answer(words: &[String]) -> Result<String, String> {
     exact.arrange_by_key(|(block, _)| rank(block));
     let similar: Vec<KeywordInBlock> =
         all().filter(|(_, it)| it.name != *name && it.name.contains(name)).collect();
-    if let Some(((home, keyword), others)) = exact.split_first() {
-        let mut text = full(home, keyword);
+    if let Some(((parent, keyword), others)) = exact.split_first() {
+        let mut text = full(parent, keyword);
         if !others.is_empty() {
             text += "\nALSO\n";
-            for (home, keyword) in others {
-                text += &short(home, keyword);
+            for (parent, keyword) in others {
+                text += &short(parent, keyword);
             }
         }
         let mut names: Vec<&str> = similar.iter().map(|(_, it)| it.name).collect();
@@ -63,16 +63,16 @@ fn answer(words: &[String]) -> Result<String, String> {
         names.dedup();
         if !names.is_empty() {
             text += "\nSEE ALSO\n";
-            names.truncate(MOST);
+            names.truncate(MAX_SIMILAR);
             text += &indented(&names.join(", "), 2);
         }
         return Ok(text);
     }
     if !similar.is_empty() {
         let mut text = format!("No keyword is named {name}. Keywords that contain it:\n\n");
-        let more = similar.len().saturating_sub(MOST);
-        for (home, keyword) in similar.into_iter().take(MOST) {
-            text += &short(home, keyword);
+        let more = similar.len().saturating_sub(MAX_SIMILAR);
+        for (parent, keyword) in similar.into_iter().take(MAX_SIMILAR) {
+            text += &short(parent, keyword);
         }
         if more > 0 {
             text += &format!("\n  and {more} more\n");
@@ -118,13 +118,13 @@ fn syntax(keyword: &Keyword) -> String {
 }
 
 /// A keyword, with the lines of the block that it opens.
-fn full(home: &Block, keyword: &Keyword) -> String {
-    let place = match home.id {
+fn full(parent: &Block, keyword: &Keyword) -> String {
+    let location = match parent.id {
         BlockId::Root => "at the top level".to_owned(),
-        _ => format!("in {}", home.title),
+        _ => format!("in {}", parent.title),
     };
     let mut text = indented(&syntax(keyword), 0);
-    text += &indented(&format!("({place})"), 0);
+    text += &indented(&format!("({location})"), 0);
     text += &format!("\n{}", details(keyword, 2));
     if let Value::Block(id) | Value::Named(id) = keyword.value {
         text += &lines(block(id));
@@ -184,8 +184,8 @@ fn details(keyword: &Keyword, indent: usize) -> String {
 }
 
 /// A keyword's name, block and meaning, in one line if they fit.
-fn short(home: &Block, keyword: &Keyword) -> String {
-    let head = format!("  {} ({})", keyword.name, home.title);
+fn short(parent: &Block, keyword: &Keyword) -> String {
+    let head = format!("  {} ({})", keyword.name, parent.title);
     let line = format!("{head}  {}", keyword.doc);
     if line.chars().count() <= WIDTH {
         line + "\n"
@@ -198,43 +198,43 @@ fn short(home: &Block, keyword: &Keyword) -> String {
 mod tests {
     use super::*;
 
-    fn told(words: &str) -> Result<String, String> {
+    fn described(words: &str) -> Result<String, String> {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        answer(&words)
+        describe(&words)
     }
 
     #[test]
     fn a_block_is_shown_with_the_syntax_of_its_lines() {
-        let text = told("vrrp_instance").unwrap();
+        let text = described("vrrp_instance").unwrap();
         assert!(text.starts_with("vrrp_instance NAME { … }\n(at the top level)\n"), "{text}");
         assert!(text.contains("\n  state MASTER | BACKUP\n"), "{text}");
         assert!(text.contains("\n  virtual_ipaddress { … }\n"), "{text}");
-        let text = told("virtual_ipaddress").unwrap();
+        let text = described("virtual_ipaddress").unwrap();
         assert!(text.contains("\nLINES\n") && text.contains("\n  dev INTERFACE\n"), "{text}");
-        assert!(told("real_server").unwrap().contains("\n  weight NUMBER\n"));
+        assert!(described("real_server").unwrap().contains("\n  weight NUMBER\n"));
     }
 
     #[test]
     fn the_likeliest_meaning_comes_first() {
-        let text = told("priority").unwrap();
+        let text = described("priority").unwrap();
         assert!(text.starts_with("priority NUMBER\n(in vrrp_instance)\n"), "{text}");
         let also = text.find("\nALSO\n").expect("other blocks");
         assert!(text[also..].contains("priority (options of a route)"), "{text}");
-        assert!(told("vrrp_script.weight").unwrap().contains("(in vrrp_script)"));
-        assert!(told("real_server weight").unwrap().contains("(in real_server)"));
+        assert!(described("vrrp_script.weight").unwrap().contains("(in vrrp_script)"));
+        assert!(described("real_server weight").unwrap().contains("(in real_server)"));
     }
 
     #[test]
-    fn a_word_that_is_none_leads_to_one() {
-        assert!(told("garp_m").unwrap().contains("garp_master_delay"));
-        assert!(told("prioritty").unwrap_err().contains("did you mean priority?"));
-        assert!(told("default_backend").unwrap_err().contains("It is a haproxy.cfg keyword"));
+    fn unknown_word_gets_a_suggestion() {
+        assert!(described("garp_m").unwrap().contains("garp_master_delay"));
+        assert!(described("prioritty").unwrap_err().contains("did you mean priority?"));
+        assert!(described("default_backend").unwrap_err().contains("It is a haproxy.cfg keyword"));
     }
 
     #[test]
-    fn nothing_is_wider_than_a_terminal() {
+    fn lines_fit_into_a_terminal() {
         let words = blocks().flat_map(Block::keywords).map(|it| it.name);
-        let texts = words.map(|it| told(it).unwrap()).chain([overview()]);
+        let texts = words.map(|it| described(it).unwrap()).chain([overview()]);
         for text in texts {
             for line in text.lines() {
                 assert!(line.chars().count() <= WIDTH, "{line}");

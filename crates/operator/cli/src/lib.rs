@@ -30,11 +30,11 @@ const SPLIT: u8 = 3;
 
 /// Runs Keepalived's command line, and returns the exit status.
 pub fn keepalived(program: &str, args: &[String]) -> u8 {
-    if let Some(place) = args.iter().position(|word| word == "-T" || word == "--genhash") {
-        if place > 0 {
-            eprintln!("{}: not the first option; ignoring the options before it", args[place]);
+    if let Some(index) = args.iter().position(|word| word == "-T" || word == "--genhash") {
+        if index > 0 {
+            eprintln!("{}: not the first option; ignoring the options before it", args[index]);
         }
-        return genhash(&args[place + 1..]);
+        return genhash(&args[index + 1..]);
     }
     match supervisor::options::parse(args) {
         Ok(Action::Run(options)) => supervisor::daemon::run(*options, inspect::plan::PLANNER),
@@ -64,7 +64,7 @@ pub fn standfast() -> u8 {
             return u8::from(error.use_stderr()) * 2;
         }
     };
-    let told = |result: Result<String, Error>| match result {
+    let print_result = |result: Result<String, Error>| match result {
         Ok(text) => print(&text),
         Err(error) => {
             terminal::complain(&error);
@@ -85,7 +85,7 @@ pub fn standfast() -> u8 {
                 0 if overview.is_split => SPLIT,
                 printed => printed,
             },
-            Err(error) => told(Err(error)),
+            Err(error) => print_result(Err(error)),
         },
         Command::Explain { name, daemon, json } => {
             let show = |it: logged::Explained| if json { it.json() } else { it.text() };
@@ -94,38 +94,42 @@ pub fn standfast() -> u8 {
             }
             match logged::explain(&name) {
                 Some(explained) => print(&show(explained)),
-                None => told(client::explain(&daemon.api(), &name, json).or_else(|error| {
-                    match logged::explain_letters(&name) {
-                        Some(explained) => Ok(show(explained)),
-                        None => Err(logged::hint(&name).map_or(error, Error::Refused)),
-                    }
-                })),
+                None => {
+                    print_result(client::explain(&daemon.api(), &name, json).or_else(|error| {
+                        match logged::explain_termination(&name) {
+                            Some(explained) => Ok(show(explained)),
+                            None => Err(logged::hint(&name).map_or(error, Error::Refused)),
+                        }
+                    }))
+                }
             }
         }
-        Command::Try(asked) => trying::run(asked),
-        Command::Handover(command) => told(client::handover(&command, &mut std::io::stdout())),
+        Command::Try(options) => trying::run(options),
+        Command::Handover(command) => {
+            print_result(client::handover(&command, &mut std::io::stdout()))
+        }
         Command::Events { name, follow, daemon, json } => {
             let out = &mut std::io::stdout().lock();
             let printed = client::events(&daemon.api(), name.as_deref(), follow, json, out);
-            told(printed.map(|()| String::new()))
+            print_result(printed.map(|()| String::new()))
         }
         Command::Tail(options) => {
             let (json, colour) = (options.json, terminal::colour(options.color));
             let (api, out) = (options.daemon.api(), &mut std::io::stdout().lock());
-            let look = client::Look { json, colour };
-            told(match options.recent() {
-                Some(Ok(query)) => client::recent(&api, &query, options.local, look),
+            let format = client::TailFormat { json, colour };
+            print_result(match options.recent() {
+                Some(Ok(query)) => client::recent(&api, &query, options.local, format),
                 Some(Err(reason)) => Err(Error::Refused(reason)),
-                None => client::tail(&api, &options.choice(), look, out).map(|()| String::new()),
+                None => client::tail(&api, &options.choice(), format, out).map(|()| String::new()),
             })
         }
         Command::Top(options) => {
-            let shown = client::Shown {
+            let format = client::TopFormat {
                 json: options.json,
                 once: options.once,
                 colour: terminal::colour(options.color),
             };
-            told(client::top(&options.daemon.api(), shown))
+            print_result(client::top(&options.daemon.api(), format))
         }
         Command::Plan(options) => plan::run(&options),
         Command::Apply(options) => apply::apply(&options),
@@ -133,21 +137,23 @@ pub fn standfast() -> u8 {
         Command::Timeline { journals, with, since, until, instance, all, json, daemon } => {
             let choice = Choice { since, until, name: instance, details: all };
             // A daemon adds the other nodes, and also serves users who may not read the files.
-            let told = match json || !with.is_empty() || journals.are_named() {
+            let from_daemon = match json || !with.is_empty() || journals.are_named() {
                 true => None,
                 false => client::timeline(&daemon.api(), &choice).ok(),
             };
-            read(told.map_or_else(|| timeline::timeline(&journals, &with, &choice, json), Ok))
+            print_journal(
+                from_daemon.map_or_else(|| timeline::timeline(&journals, &with, &choice, json), Ok),
+            )
         }
         Command::Replay { journals, all } => match timeline::replay(&journals, all) {
             Ok(replayed) => print(&replayed.text).max(u8::from(!replayed.is_same)),
-            Err(error) => read(Err(error)),
+            Err(error) => print_journal(Err(error)),
         },
-        Command::Reload { dry_run, which } => {
+        Command::Reload { dry_run, selection } => {
             let presentation = terminal::Presentation::new(Color::Never, false);
-            told(inspect::reload::reload(which.target(), dry_run, presentation))
+            print_result(inspect::reload::reload(selection.target(), dry_run, presentation))
         }
-        Command::Upgrade { which } => told(client::upgrade(which.target())),
+        Command::Upgrade { selection } => print_result(client::upgrade(selection.target())),
         Command::Server { action } => client::server(action),
         Command::Genhash { options } => genhash(&options),
         Command::Demo => lab_commands::demo(),
@@ -159,7 +165,7 @@ pub fn standfast() -> u8 {
 }
 
 /// Prints the result of reading journals.
-fn read(result: Result<String, timeline::Error>) -> u8 {
+fn print_journal(result: Result<String, timeline::Error>) -> u8 {
     match result {
         Ok(text) => print(&text),
         Err(error) => {

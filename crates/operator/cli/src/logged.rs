@@ -54,17 +54,18 @@ impl Explained {
 
 /// Explains a log line, or an HTTP termination state such as `sC--`. `None`: it is neither, or may be a name, as `PROD` is.
 pub(crate) fn explain(text: &str) -> Option<Explained> {
-    line::explain(text).or_else(|| letters(text).filter(|_| text.len() == 4 && text.contains('-')))
+    line::explain(text)
+        .or_else(|| termination_state(text).filter(|_| text.len() == 4 && text.contains('-')))
 }
 
 /// Explains a text that matched no name: a termination state, or an HTTP one within a line that is truncated or has a
 /// custom `log-format`. A client can put such a word into its path, so it counts only if the line has no other state.
-pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
+pub(crate) fn explain_termination(text: &str) -> Option<Explained> {
     if !is_line(text) {
-        return letters(text);
+        return termination_state(text);
     }
     let words = text.split(|c: char| !c.is_alphanumeric() && c != '-');
-    let mut found = words.filter(|word| word.len() == 4).filter_map(letters);
+    let mut found = words.filter(|word| word.len() == 4).filter_map(termination_state);
     found.next().filter(|first| found.all(|other| other == *first))
 }
 
@@ -98,7 +99,7 @@ const OTHER_FORMAT: &str = "not a complete `option httplog` or `option tcplog` l
      as in `standfast explain sC--` (`%tsc` or `%ts` in a `log-format`)";
 
 /// Explains a termination state of two or four characters.
-fn letters(text: &str) -> Option<Explained> {
+fn termination_state(text: &str) -> Option<Explained> {
     let ended = termination::explain(text)?;
     let mut explained = Explained::new(format!("{text}: {}", ended.summary));
     if &text[..2] != "--" {
@@ -121,17 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_are_told_in_rows() {
+    fn termination_state_is_explained_in_rows() {
         let text = explain("sC--").unwrap().text();
-        let begin = "sC--: the connection to the server timed out\n  side         server\n";
-        assert!(text.starts_with(begin), "{text}");
+        let start = "sC--: the connection to the server timed out\n  side         server\n";
+        assert!(text.starts_with(start), "{text}");
         assert!(text.contains("\n  limit        timeout connect\n"), "{text}");
-        assert!(explain_letters("--").unwrap().text().lines().count() == 1);
+        assert!(explain_termination("--").unwrap().text().lines().count() == 1);
     }
 
     #[test]
-    fn letters_that_may_be_a_name_come_after_names() {
+    fn names_take_precedence_over_termination_states() {
         assert!(explain("PROD").is_none());
-        assert!(explain_letters("PROD").is_some());
+        assert!(explain_termination("PROD").is_some());
     }
 }

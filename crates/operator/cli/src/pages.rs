@@ -38,8 +38,8 @@ pub(crate) fn run(what: &Pages) -> u8 {
 
 /// Writes the page of a command, and those of its subcommands.
 fn write(command: &Command, folder: &Path) -> io::Result<()> {
-    for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
-        write(below, folder)?;
+    for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+        write(subcommand, folder)?;
     }
     let page = Man::new(command.clone()).section(SECTION).manual("Standfast");
     let mut text = Vec::new();

@@ -30,10 +30,7 @@ pub(crate) enum Error {
     } else {
         ""
     })]
-    File {
-        path: PathBuf,
-        error: io::Error,
-    },
+    File { path: PathBuf, error: io::Error },
     /// The journals have no inputs of virtual routers.
     #[error("the journal has no VRRP inputs to replay: only the failover role records them")]
     NoInputs,
@@ -53,7 +50,7 @@ impl Journals {
         !self.files.is_empty()
     }
 
-    fn read(&self, and: &[PathBuf]) -> Result<Contents, Error> {
+    fn read(&self, additional: &[PathBuf]) -> Result<Contents, Error> {
         let mut paths = self.files.clone();
         if paths.is_empty() {
             let directory = journal::directory();
@@ -62,7 +59,7 @@ impl Journals {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
                 Err(error) => return Err(Error::File { path: directory, error }),
             };
-            if paths.is_empty() && and.is_empty() {
+            if paths.is_empty() && additional.is_empty() {
                 return Err(Error::None(directory));
             }
         }
@@ -81,7 +78,7 @@ impl Journals {
             name_proxies(&mut all.entries);
         }
         let own = all.entries.len();
-        for (number, path) in (2..).zip(and) {
+        for (number, path) in (2..).zip(additional) {
             let mut other = read(path)?;
             name_apart(&all.entries[..own], &mut other.entries, &number.to_string());
             all.add(other);
@@ -93,11 +90,11 @@ impl Journals {
 /// `standfast timeline`. `additional`: journals that are read besides the others.
 pub(crate) fn timeline(
     journals: &Journals,
-    and: &[PathBuf],
+    additional: &[PathBuf],
     choice: &Choice,
     json: bool,
 ) -> Result<String, Error> {
-    let journal = journals.read(and)?;
+    let journal = journals.read(additional)?;
     if json {
         return Ok(lines(&journal.entries, choice));
     }
@@ -140,13 +137,13 @@ pub(crate) struct Replayed {
 type Decision = String;
 
 /// Timers and adverts that a replay handles for one node, which takes some minutes: three years of adverts every 0.1 s.
-const TURNS: u64 = 1_000_000_000;
+const MAX_STEPS: u64 = 1_000_000_000;
 
 /// `standfast replay`: replays the recorded VRRP decisions.
 pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> {
     let journal = journals.read(&[])?;
     let (mut inputs, mut order) = (HashMap::<String, Vec<vrrp::Recorded>>::new(), Vec::new());
-    let mut then: HashMap<String, Vec<(Timestamp, Decision)>> = HashMap::new();
+    let mut recorded: HashMap<String, Vec<(Timestamp, Decision)>> = HashMap::new();
     for entry in journal.entries {
         match entry.what {
             What::Input(input) => {
@@ -160,7 +157,8 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
                 if let (Some(name), Some(from), Some(to)) = (event.subject, event.from, event.to)
                     && (event.kind.as_str(), entry.role.as_str()) == ("transition", "failover")
                 {
-                    then.entry(entry.node)
+                    recorded
+                        .entry(entry.node)
                         .or_default()
                         .push((event.time, format!("{name} {from} → {to}")));
                 }
@@ -173,15 +171,15 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
     let mut replayed = Replayed { text: String::new(), is_same: true };
     for node in order {
         let inputs = inputs.remove(&node).unwrap_or_default();
-        let begin = inputs.iter().find(|it| matches!(it.step, vrrp::Step::Begin { .. }));
-        let begin = begin.map_or(Timestamp::default(), |it| Timestamp::from_duration(it.time.unix));
+        let start = inputs.iter().find(|it| matches!(it.step, vrrp::Step::Begin { .. }));
+        let start = start.map_or(Timestamp::default(), |it| Timestamp::from_duration(it.time.unix));
         // Decisions before the first recorded input cannot be replayed.
-        let then = then.remove(&node).unwrap_or_default().into_iter();
-        let then: Vec<Decision> =
-            then.filter(|(at, _)| *at >= begin).map(|(_, decision)| decision).collect();
-        let events = vrrp::replay(inputs, TURNS);
+        let recorded = recorded.remove(&node).unwrap_or_default().into_iter();
+        let recorded: Vec<Decision> =
+            recorded.filter(|(at, _)| *at >= start).map(|(_, decision)| decision).collect();
+        let events = vrrp::replay(inputs, MAX_STEPS);
         let (Ok(reached) | Err(reached)) = &events;
-        replayed.tell(&node, reached, &then, all);
+        replayed.write_node(&node, reached, &recorded, all);
         if events.is_err() {
             replayed.is_same = false;
             replayed.text.push_str(
@@ -194,7 +192,7 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
 }
 
 impl Replayed {
-    fn tell(&mut self, node: &str, events: &[Event], then: &[Decision], all: bool) {
+    fn write_node(&mut self, node: &str, events: &[Event], recorded: &[Decision], all: bool) {
         let now: Vec<Decision> = events.iter().filter_map(decision).collect();
         self.text.push_str(&format!("{node}\n"));
         for event in events.iter().filter(|event| all || is_decision(event)) {
@@ -212,16 +210,16 @@ impl Replayed {
         }
         let mut different = 0;
         let [old, new] =
-            [then, &now].map(|list| list.iter().map(String::as_str).collect::<Vec<_>>());
+            [recorded, &now].map(|list| list.iter().map(String::as_str).collect::<Vec<_>>());
         for change in compare(&old, &new, None) {
-            let (before, after) = (&then[change.old_range()], &now[change.new_range()]);
+            let (before, after) = (&recorded[change.old_range()], &now[change.new_range()]);
             if change.tag() == similar::DiffTag::Equal {
                 continue;
             }
-            for (who, list) in [("the journal", before), ("the replay", after)] {
+            for (source, list) in [("the journal", before), ("the replay", after)] {
                 for decision in list {
                     different += 1;
-                    self.text.push_str(&format!("! only {who} has {decision}\n"));
+                    self.text.push_str(&format!("! only {source} has {decision}\n"));
                 }
             }
         }
@@ -254,8 +252,8 @@ pub(crate) fn local_time(time: Timestamp) -> String {
 
 /// Parses a time: an age (`10m`, `2h`, `3d`), a time within the last day (`02:40`), or a date with or without a time
 /// (`2026-12-24 02:40`).
-pub(crate) fn moment(text: &str) -> Result<Timestamp, String> {
-    moment_at(text, sys::clock::unix_now().as_secs())
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
+    parse_time_at(text, sys::clock::unix_now().as_secs())
         .map(|secs| Timestamp::from_micros(secs.saturating_mul(1_000_000)))
         .ok_or_else(|| {
             "expected a time such as 10m, 2h, 3d, 02:40, 2026-12-24 or \"2026-12-24 02:40\""
@@ -263,7 +261,7 @@ pub(crate) fn moment(text: &str) -> Result<Timestamp, String> {
         })
 }
 
-fn moment_at(text: &str, now: u64) -> Option<u64> {
+fn parse_time_at(text: &str, now: u64) -> Option<u64> {
     const DAY: u64 = 24 * 3600;
     let text = text.trim();
     if let Some(days) = text.strip_suffix('d') {
@@ -274,7 +272,7 @@ fn moment_at(text: &str, now: u64) -> Option<u64> {
     }
     let clock = |text: &str| -> Option<u64> {
         let mut parts = text.split(':');
-        let mut part = |most: u64| parts.next()?.parse::<u64>().ok().filter(|part| *part < most);
+        let mut part = |limit: u64| parts.next()?.parse::<u64>().ok().filter(|part| *part < limit);
         let (hour, minute) = (part(24)?, part(60)?);
         let second = part(60).unwrap_or(0);
         (text.split(':').count() <= 3).then_some(hour * 3600 + minute * 60 + second)
@@ -298,12 +296,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn relative_and_absolute_times_are_parsed() {
         // In the local time zone.
-        let now = moment_at("2026-12-24 02:40:11", 0).unwrap();
+        let now = parse_time_at("2026-12-24 02:40:11", 0).unwrap();
         assert_eq!(local_time(Timestamp::from_micros(now * 1_000_000)), "2026-12-24 02:40:11");
         let at = |text: &str| {
-            moment_at(text, now).map(|at| local_time(Timestamp::from_micros(at * 1_000_000)))
+            parse_time_at(text, now).map(|at| local_time(Timestamp::from_micros(at * 1_000_000)))
         };
         for (text, wanted) in [
             ("11s", "2026-12-24 02:40:00"),

@@ -7,8 +7,8 @@
 //! | test case files | `cases` |
 
 mod cases;
-mod question;
 mod report;
+mod request;
 
 use std::path::PathBuf;
 
@@ -20,12 +20,12 @@ use inspect::{services, terminal};
 use proxy_admin::trial::DryRun;
 
 use self::report::Report;
-use crate::cli::standfast::{Client, Trying};
+use crate::cli::standfast::{Client, TryOptions};
 
 /// Exit status: a result differs from the expected one.
 const DIFFERS: u8 = 1;
 /// Exit status: the configuration or the request is invalid.
-const WRONG: u8 = 2;
+const INVALID: u8 = 2;
 
 /// A configuration and its text.
 struct Subject {
@@ -34,18 +34,18 @@ struct Subject {
 }
 
 /// `standfast try`.
-pub(crate) fn run(asked: Trying) -> u8 {
-    match attempt(asked) {
+pub(crate) fn run(options: TryOptions) -> u8 {
+    match try_requests(options) {
         Ok(status) => status,
         Err(error) => {
             terminal::complain(&error);
-            WRONG
+            INVALID
         }
     }
 }
 
-fn attempt(asked: Trying) -> Result<u8, String> {
-    let Trying { words, mut files, client, cases, all, json } = asked;
+fn try_requests(options: TryOptions) -> Result<u8, String> {
+    let TryOptions { words, mut files, client, cases, all, json } = options;
     if json {
         process::output::reserve();
     }
@@ -73,7 +73,7 @@ fn attempt(asked: Trying) -> Result<u8, String> {
         Subject::read(&files, &CheckEnvironment { texts: &Texts::default(), elsewhere: false })?;
     let mut status = 0;
     if !request.is_empty() {
-        let report = subject.ask(request, &client)?;
+        let report = subject.evaluate(request, &client)?;
         process::output::print(&if json { report.json() } else { report.text(all) });
     }
     if let Some(path) = cases {
@@ -87,9 +87,9 @@ fn attempt(asked: Trying) -> Result<u8, String> {
 }
 
 impl Subject {
-    fn read(files: &[PathBuf], world: &dyn Environment) -> Result<Self, String> {
+    fn read(files: &[PathBuf], environment: &dyn Environment) -> Result<Self, String> {
         let options = haproxy_cfg::Options { ignore_unresolved: true, ..Default::default() };
-        let loaded = haproxy_cfg::load(files, &options, world);
+        let loaded = haproxy_cfg::load(files, &options, environment);
         let Some(config) = loaded.config else {
             let style = Style { colour: terminal::colours(&std::io::stderr()), ..Style::default() };
             let alerts =
@@ -103,12 +103,12 @@ impl Subject {
         Ok(Self { trial: DryRun::new(config), sources: loaded.sources })
     }
 
-    fn ask(&self, request: &[String], client: &Client) -> Result<Report, String> {
-        let question = question::question(self.trial.config(), request, client)?;
-        let course = self
+    fn evaluate(&self, request: &[String], client: &Client) -> Result<Report, String> {
+        let input = request::build(self.trial.config(), request, client)?;
+        let result = self
             .trial
-            .run(proxy_admin::new_process(), &question)
+            .run(proxy_admin::new_process(), &input)
             .map_err(|error| error.to_string())?;
-        Ok(Report::new(self, request, &question, course))
+        Ok(Report::new(self, request, &input, result))
     }
 }

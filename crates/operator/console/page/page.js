@@ -2,22 +2,22 @@
 // Without this script the page shows the same, and reloads every ten seconds.
 'use strict';
 
-const QUIET = 3000; // Milliseconds between two refreshes while the event stream is open.
-const ALONE = 2000; // The interval without the event stream.
-const SOON = 150; // The delay after an event, because events often come in bursts.
-const MEASURE = 1100; // Until the second reading of the counters, which gives the first rates.
-const BUSY = 1000; // The interval while events keep arriving.
-const HELD = 5000; // A forgotten text selection must not hide an outage.
-const AGAIN = 15000; // A browser does not reconnect a refused event stream by itself.
+const STREAM_INTERVAL = 3000; // Milliseconds between two refreshes while the event stream is open.
+const POLL_INTERVAL = 2000; // The interval without the event stream.
+const EVENT_DELAY = 150; // The delay after an event, because events often come in bursts.
+const MEASURE_DELAY = 1100; // Until the second reading of the counters, which gives the first rates.
+const BUSY_INTERVAL = 1000; // The interval while events keep arriving.
+const MAX_PAUSE = 5000; // A forgotten text selection must not hide an outage.
+const RECONNECT_DELAY = 15000; // A browser does not reconnect a refused event stream by itself.
 
 let events = null;
-let begun = 0;
+let connectedAt = 0;
 let timer = 0;
-let asking = null;
+let pending = null;
 let touched = false;
 let shown = 0;
-let hasNews = false;
-let lastAsked = Promise.resolve();
+let hasEvents = false;
+let lastPrompt = Promise.resolve();
 
 // A path alone would inherit `user:token@` from a bookmark, and `fetch` refuses that.
 const here = (path) => location.origin + path;
@@ -28,47 +28,48 @@ const allowsChanges = (html) => html.querySelector('#token[value=true]') !== nul
 const isMeasuring = () => document.querySelector('header:not(.lost) ~ main .measuring') !== null;
 const headers = () => (token() ? { Authorization: `Bearer ${token()}` } : {});
 
-function look(after) {
+function scheduleRefresh(after) {
   clearTimeout(timer);
   timer = setTimeout(refresh, after);
 }
 
 // An event neither delays a refresh that an earlier one has scheduled, nor aborts one in progress.
-function hurry() {
-  if (!hasNews && !asking) look(SOON);
-  hasNews = true;
+function onEvent() {
+  if (!hasEvents && !pending) scheduleRefresh(EVENT_DELAY);
+  hasEvents = true;
 }
 
 async function refresh() {
-  hasNews = false;
-  asking?.abort();
-  const now = (asking = new AbortController());
+  hasEvents = false;
+  pending?.abort();
+  const now = (pending = new AbortController());
   const limit = setTimeout(() => now.abort(), 10000);
   const sent = token();
   let status;
   try {
-    const answer = await fetch(page(), { headers: headers(), signal: now.signal, cache: 'no-store' });
-    status = answer.status;
+    const response = await fetch(page(), { headers: headers(), signal: now.signal, cache: 'no-store' });
+    status = response.status;
     if (sent && (status === 401 || status === 403)) return void dropToken(sent);
-    if (!answer.ok) throw new Error(`status ${status}`);
-    const fresh = new DOMParser().parseFromString(await answer.text(), 'text/html');
+    if (!response.ok) throw new Error(`status ${status}`);
+    const fresh = new DOMParser().parseFromString(await response.text(), 'text/html');
     if (sent && !allowsChanges(fresh)) dropToken(sent);
     // A touch or a text selection pauses updates for a limited time.
-    if ((!touched && getSelection().isCollapsed) || performance.now() - shown > HELD) {
+    if ((!touched && getSelection().isCollapsed) || performance.now() - shown > MAX_PAUSE) {
       shown = performance.now();
-      entitle(fresh.title);
+      setTitle(fresh.title);
       change(document.body, fresh.body);
     }
   } catch (error) {
-    if (asking === now) lost(status === 401 ? 'Signed out' : 'No response');
+    if (pending === now) lost(status === 401 ? 'Signed out' : 'No response');
   } finally {
     clearTimeout(limit);
-    if (asking === now && !document.hidden) {
+    if (pending === now && !document.hidden) {
       const follows = events.readyState === EventSource.OPEN;
-      if (events.readyState === EventSource.CLOSED && Date.now() - begun > AGAIN) follow();
-      look(hasNews ? BUSY : isMeasuring() ? MEASURE : follows ? QUIET : ALONE);
+      if (events.readyState === EventSource.CLOSED && Date.now() - connectedAt > RECONNECT_DELAY) follow();
+      const interval = follows ? STREAM_INTERVAL : POLL_INTERVAL;
+      scheduleRefresh(hasEvents ? BUSY_INTERVAL : isMeasuring() ? MEASURE_DELAY : interval);
     }
-    if (asking === now) asking = null;
+    if (pending === now) pending = null;
   }
 }
 
@@ -76,18 +77,18 @@ async function refresh() {
 function dropToken(refused, consequence = 'The page is read-only now.') {
   if (token() !== refused) return;
   sessionStorage.removeItem('token');
-  hasNews = true;
+  hasEvents = true;
   report(`The token is no longer valid: api_token was changed. ${consequence} Enter the new token to make changes.`);
 }
 
 // A background tab does not refresh, so its title must not show a state.
-function entitle(title) {
+function setTitle(title) {
   document.title = document.hidden ? nodeName() : title;
 }
 
 // Marks the page as stale, so that it is not mistaken for the current state.
 function lost(reason) {
-  entitle(`? ${reason} – ${nodeName()}`);
+  setTitle(`? ${reason} – ${nodeName()}`);
   const head = document.querySelector('body > header');
   if (head.className === 'lost') return;
   head.className = 'lost';
@@ -107,23 +108,23 @@ function change(old, fresh) {
   if (old.nodeName === 'DIALOG') return;
   const ids = new Set([...fresh.children].map((it) => it.id));
   for (const it of [...old.children]) if (it.id && !ids.has(it.id)) it.remove();
-  let place = old.firstChild;
+  let cursor = old.firstChild;
   for (const next of [...fresh.childNodes]) {
     // Drop the whitespace between removed elements.
-    while (place?.nodeType === 3 && next.nodeType === 1) place = drop(place);
-    let same = place;
+    while (cursor?.nodeType === 3 && next.nodeType === 1) cursor = drop(cursor);
+    let same = cursor;
     // Search only unmatched nodes: two proxies may have backends of one name.
     while (next.id && same && same.id !== next.id) same = same.nextSibling;
     if (!same || same.nodeName !== next.nodeName || (same.id ?? '') !== (next.id ?? '')) {
-      old.insertBefore(document.importNode(next, true), place);
+      old.insertBefore(document.importNode(next, true), cursor);
       continue;
     }
-    if (same !== place) old.insertBefore(same, place);
-    else place = place.nextSibling;
+    if (same !== cursor) old.insertBefore(same, cursor);
+    else cursor = cursor.nextSibling;
     if (same.nodeType === 1) change(same, next);
     else if (same.data !== next.data) same.data = next.data;
   }
-  while (place) place = drop(place);
+  while (cursor) cursor = drop(cursor);
 }
 
 // Removes a node. Returns the next one.
@@ -135,10 +136,10 @@ function drop(node) {
 
 function follow() {
   events?.close();
-  begun = Date.now();
+  connectedAt = Date.now();
   events = new EventSource(here('/v1/events'));
-  events.onmessage = hurry;
-  events.onopen = hurry;
+  events.onmessage = onEvent;
+  events.onopen = onEvent;
 }
 
 function go(address) {
@@ -149,8 +150,8 @@ function go(address) {
 // Shows a prompt. Resolves to the user's input, or to false.
 // There is one dialog: a later prompt waits until the user has closed the current one.
 function ask(text, wants, isReport = false) {
-  lastAsked = lastAsked.then(() => show(text, wants, isReport));
-  return lastAsked;
+  lastPrompt = lastPrompt.then(() => show(text, wants, isReport));
+  return lastPrompt;
 }
 
 // Shows a result. It has no Cancel button, which would suggest that the command can be undone.
@@ -258,7 +259,7 @@ document.addEventListener('input', ({ target }) => {
   address.searchParams.set('q', target.value);
   if (!target.value) address.searchParams.delete('q');
   history.replaceState(null, '', address.pathname + address.search);
-  look(SOON);
+  scheduleRefresh(EVENT_DELAY);
 });
 document.addEventListener('submit', (event) => event.target.role === 'search' && event.preventDefault());
 
@@ -277,7 +278,7 @@ document.addEventListener('visibilitychange', () => {
   if (document.hidden) {
     clearTimeout(timer);
     events.close();
-    entitle();
+    setTitle();
   } else {
     follow();
     refresh();
@@ -286,4 +287,4 @@ document.addEventListener('visibilitychange', () => {
 
 document.documentElement.className = 'js';
 follow();
-look(isMeasuring() ? MEASURE : QUIET);
+scheduleRefresh(isMeasuring() ? MEASURE_DELAY : STREAM_INTERVAL);

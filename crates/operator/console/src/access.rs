@@ -114,7 +114,7 @@ pub(crate) fn check(
 ) -> Result<(), Problem> {
     let given = right(client, head, tokens)?;
     if !given.includes(needed) {
-        return Err(lacking(needed, given, client, head));
+        return Err(denial(needed, given, client, head));
     }
     if matches!(needed, Right::Group | Right::Override | Right::Change)
         && http::url::is_foreign(head)
@@ -165,7 +165,7 @@ fn matching<'t>(head: &Head, tokens: &'t [Token]) -> impl Iterator<Item = (Right
     })
 }
 
-fn lacking(needed: Right, given: Right, client: Client, head: &Head) -> Problem {
+fn denial(needed: Right, given: Right, client: Client, head: &Head) -> Problem {
     match client {
         _ if needed == Right::Root => Problem::new(
             403,
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     const LOOPBACK: Client = Client::Remote { is_loopback: true };
-    const FAR: Client = Client::Remote { is_loopback: false };
+    const REMOTE: Client = Client::Remote { is_loopback: false };
 
     const RIGHTS: [Right; 9] = {
         use Right::*;
@@ -273,20 +273,20 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(needed: Right, client: Client, fields: &[(&str, &str)]) -> Option<u16> {
+    fn refused(needed: Right, client: Client, headers: &[(&str, &str)]) -> Option<u16> {
         let mut head = Head::request(b"POST", b"/", Version::Http11);
-        for (name, value) in fields {
+        for (name, value) in headers {
             head.add(name.as_bytes(), value.as_bytes());
         }
         check(needed, client, &head, &tokens()).err().map(|problem| problem.status)
     }
 
     #[test]
-    fn rights_follow_the_way_and_the_token() {
+    fn rights_depend_on_transport_and_token() {
         let owner = ("authorization", "Bearer owner");
         let reader = ("authorization", "bearer reader");
         let host = ("host", "127.0.0.1:9112");
-        for (needed, client, fields, expected) in [
+        for (needed, client, headers, expected) in [
             (Right::Change, Client::Local { is_owner: true }, &[][..], None),
             (Right::Change, Client::Local { is_owner: false }, &[], Some(403)),
             (Right::Traffic, Client::Local { is_owner: false }, &[], None),
@@ -297,41 +297,41 @@ mod tests {
             (Right::Traffic, LOOPBACK, &[host], Some(401)),
             (Right::Change, LOOPBACK, &[host], Some(401)),
             (Right::Change, LOOPBACK, &[owner], None),
-            (Right::Health, FAR, &[], None),
-            (Right::Read, FAR, &[host], Some(401)),
-            (Right::Read, FAR, &[reader], None),
-            (Right::Traffic, FAR, &[reader], Some(403)),
-            (Right::Change, FAR, &[reader], Some(403)),
-            (Right::Change, FAR, &[owner], None),
-            (Right::Health, FAR, &[("authorization", "Bearer ")], Some(401)),
-            (Right::Read, FAR, &[("authorization", "Bearer owne")], Some(401)),
-            (Right::Read, FAR, &[("authorization", "Basic owner")], Some(401)),
+            (Right::Health, REMOTE, &[], None),
+            (Right::Read, REMOTE, &[host], Some(401)),
+            (Right::Read, REMOTE, &[reader], None),
+            (Right::Traffic, REMOTE, &[reader], Some(403)),
+            (Right::Change, REMOTE, &[reader], Some(403)),
+            (Right::Change, REMOTE, &[owner], None),
+            (Right::Health, REMOTE, &[("authorization", "Bearer ")], Some(401)),
+            (Right::Read, REMOTE, &[("authorization", "Bearer owne")], Some(401)),
+            (Right::Read, REMOTE, &[("authorization", "Basic owner")], Some(401)),
             // `x:owner` and `x:reader`: a browser's password gives read access only.
-            (Right::Read, FAR, &[("authorization", "Basic eDpvd25lcg==")], None),
-            (Right::Read, FAR, &[("authorization", "Basic eDpyZWFkZXI=")], None),
-            (Right::Change, FAR, &[("authorization", "Basic eDpvd25lcg==")], Some(403)),
+            (Right::Read, REMOTE, &[("authorization", "Basic eDpvd25lcg==")], None),
+            (Right::Read, REMOTE, &[("authorization", "Basic eDpyZWFkZXI=")], None),
+            (Right::Change, REMOTE, &[("authorization", "Basic eDpvd25lcg==")], Some(403)),
         ] {
             assert_eq!(
-                refused(needed, client, fields),
+                refused(needed, client, headers),
                 expected,
-                "{needed:?} {client:?} {fields:?}"
+                "{needed:?} {client:?} {headers:?}"
             );
         }
     }
 
     #[test]
     fn a_node_uses_only_the_paths_for_nodes() {
-        let allowed = |client, fields: &[_]| {
+        let allowed = |client, headers: &[_]| {
             RIGHTS
                 .into_iter()
-                .filter(|it| refused(*it, client, fields).is_none())
+                .filter(|it| refused(*it, client, headers).is_none())
                 .collect::<Vec<_>>()
         };
         let owner = [("authorization", "Bearer owner")];
         let [reader, writer] = [Access::Read, Access::Write].map(|access| Client::Node { access });
         assert_eq!(allowed(reader, &owner), [Right::Health, Right::Node]);
         assert_eq!(allowed(writer, &[]), [Right::Health, Right::Node, Right::Group]);
-        assert_eq!(refused(Right::Group, FAR, &owner), Some(403));
+        assert_eq!(refused(Right::Group, REMOTE, &owner), Some(403));
         assert_eq!(refused(Right::Group, LOOPBACK, &[]), Some(403));
     }
 
@@ -342,17 +342,20 @@ mod tests {
         assert_eq!(allowed.collect::<Vec<_>>(), [Right::Health, Right::List, Right::Override]);
         // `x:deploy`: a browser would send it with the requests of other sites too.
         assert_eq!(
-            refused(Right::Override, FAR, &[("authorization", "Basic eDpkZXBsb3k=")]),
+            refused(Right::Override, REMOTE, &[("authorization", "Basic eDpkZXBsb3k=")]),
             Some(401)
         );
-        assert_eq!(refused(Right::Override, FAR, &[bearer, ("origin", "null")]), Some(403));
-        assert_eq!(refused(Right::Override, FAR, &[("authorization", "Bearer reader")]), Some(403));
+        assert_eq!(refused(Right::Override, REMOTE, &[bearer, ("origin", "null")]), Some(403));
+        assert_eq!(
+            refused(Right::Override, REMOTE, &[("authorization", "Bearer reader")]),
+            Some(403)
+        );
 
         let identified = |value: &str| {
             let mut request = Request { by: "a client".into(), ..Request::default() };
             request.head = Head::request(b"POST", b"/", Version::Http11);
             request.head.add(b"authorization", value.as_bytes());
-            identify(FAR, &mut request, &tokens());
+            identify(REMOTE, &mut request, &tokens());
             (request.by, request.scope)
         };
         let scope = Scope::Backends(vec!["app".into(), "api".into()]);
@@ -361,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_leads_here_does_not_open_the_loopback_port() {
+    fn loopback_port_refuses_host_names_other_than_localhost() {
         for host in ["localhost", "LOCALHOST:9112", "127.0.0.1", "[::1]:9112"] {
             assert_eq!(refused(Right::Read, LOOPBACK, &[("host", host)]), None, "{host}");
         }
@@ -371,10 +374,10 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_change_nothing() {
+    fn cross_origin_changes_are_refused() {
         let owner = Client::Local { is_owner: true };
         let host = ("host", "127.0.0.1:9112");
-        for (field, expected) in [
+        for (header, expected) in [
             (("origin", "http://127.0.0.1:9112"), None),
             (("origin", "http://evil.example"), Some(403)),
             (("origin", "http://127.0.0.1:80"), Some(403)),
@@ -382,8 +385,8 @@ mod tests {
             (("sec-fetch-site", "cross-site"), Some(403)),
             (("sec-fetch-site", "same-origin"), None),
         ] {
-            assert_eq!(refused(Right::Change, owner, &[host, field]), expected, "{field:?}");
-            assert_eq!(refused(Right::Read, owner, &[host, field]), None, "{field:?}");
+            assert_eq!(refused(Right::Change, owner, &[host, header]), expected, "{header:?}");
+            assert_eq!(refused(Right::Read, owner, &[host, header]), None, "{header:?}");
         }
     }
 }

@@ -34,20 +34,20 @@ const PROXY_TIMEOUT: Duration = Duration::from_millis(500);
 /// During a reload the old process runs beside the new one.
 const MAX_PROXIES: usize = 8;
 /// How long a state is cached.
-const FRESH: Duration = Duration::from_millis(50);
+const STATE_MAX_AGE: Duration = Duration::from_millis(50);
 /// How long certificates are cached. A proxy thread that serves clients parses all of them for each response.
-const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
+const CERTIFICATES_MAX_AGE: Duration = Duration::from_secs(30);
 
 /// The connection to the supervisor, and the cached state of the roles.
 pub(crate) struct Link {
     pub(crate) roles: control::link::Link,
-    seen: Latest<CachedStatus>,
-    routers: Latest<Option<Snapshot>>,
-    certificates: Latest<Vec<ServedCertificate>>,
+    cached: Cache<CachedStatus>,
+    routers: Cache<Option<Snapshot>>,
+    certificates: Cache<Vec<ServedCertificate>>,
 }
 
 /// The last response, and when it was complete.
-type Latest<T> = Mutex<Option<(Instant, Rc<T>)>>;
+type Cache<T> = Mutex<Option<(Instant, Rc<T>)>>;
 
 /// A state, and its JSON.
 pub(crate) struct CachedStatus {
@@ -57,7 +57,7 @@ pub(crate) struct CachedStatus {
 
 impl CachedStatus {
     /// The state as a response.
-    pub(crate) fn answer(&self) -> Response {
+    pub(crate) fn response(&self) -> Response {
         let mut json = self.json.borrow_mut();
         let body = json.get_or_insert_with(|| Response::json(200, &self.status).body);
         Response::new(200, JSON, Rc::clone(body))
@@ -68,7 +68,7 @@ impl Link {
     pub(crate) fn new(roles: control::link::Link) -> Self {
         Self {
             roles,
-            seen: Mutex::default(),
+            cached: Mutex::default(),
             routers: Mutex::default(),
             certificates: Mutex::default(),
         }
@@ -77,15 +77,15 @@ impl Link {
     /// Sends a request to the supervisor. Invalidates the cached state if the request changes it.
     pub(crate) async fn supervisor<T: DeserializeOwned>(
         &self,
-        question: SupervisorRequest,
+        request: SupervisorRequest,
     ) -> Result<T, Problem> {
         let changes =
-            matches!(question, SupervisorRequest::Reload { .. } | SupervisorRequest::Detail { .. });
-        let answer = self.roles.value(question).await;
+            matches!(request, SupervisorRequest::Reload { .. } | SupervisorRequest::Detail { .. });
+        let result = self.roles.value(request).await;
         if changes {
-            self.forget().await;
+            self.invalidate().await;
         }
-        Ok(answer?)
+        Ok(result?)
     }
 
     /// Sends a request to a role that must be running.
@@ -96,19 +96,19 @@ impl Link {
     ) -> Result<Reply, Problem> {
         match self.roles.role(role, request).await? {
             Some(reply) => Ok(reply),
-            None => Err(self.absence(role).await),
+            None => Err(self.absence_error(role).await),
         }
     }
 
     /// Sends a command to a role on behalf of a client, and returns the role's message.
-    pub(crate) async fn order(
+    pub(crate) async fn command(
         &self,
         role: &str,
-        order: &impl ApiRequest,
+        command: &impl ApiRequest,
         by: &str,
     ) -> Result<String, Problem> {
-        let reply = self.role(role, &Attributed { order, by }).await;
-        self.forget().await;
+        let reply = self.role(role, &Attributed { order: command, by }).await;
+        self.invalidate().await;
         match reply? {
             Reply::Done(text) => Ok(text),
             Reply::Error(reason) => Err(Problem::new(409, reason)),
@@ -117,7 +117,7 @@ impl Link {
     }
 
     /// The error for a role that is not running.
-    pub(crate) async fn absence(&self, role: &str) -> Problem {
+    pub(crate) async fn absence_error(&self, role: &str) -> Problem {
         let daemon: Result<Daemon, _> = self.roles.value(SupervisorRequest::Daemon).await;
         let is_wanted = daemon.is_ok_and(|daemon| daemon.roles.iter().any(|it| it.name == role));
         let needs = if role == FAILOVER { "vrrp_instance" } else { "virtual_server" };
@@ -135,29 +135,29 @@ impl Link {
 
     /// The state of everything without free text, at most 50 ms old.
     pub(crate) async fn status(&self) -> Result<Rc<CachedStatus>, Problem> {
-        let look = async {
+        let fetch = async {
             let mut status = self.private_status().await?;
             status.withhold();
             Ok(CachedStatus { status, json: RefCell::default() })
         };
-        fresh(&self.seen, FRESH, look).await
+        cached_or_fetch(&self.cached, STATE_MAX_AGE, fetch).await
     }
 
     /// The state of the failover role alone, if it responds. A hung proxy or other role does not delay it.
     pub(crate) async fn routers(&self) -> Result<Rc<Option<Snapshot>>, Problem> {
-        let look = async {
+        let fetch = async {
             Ok(match self.state(FAILOVER).await {
                 Some(Ok(Reply::Snapshot(snapshot))) => Some(*snapshot),
                 _ => None,
             })
         };
-        fresh(&self.routers, FRESH, look).await
+        cached_or_fetch(&self.routers, STATE_MAX_AGE, fetch).await
     }
 
     /// Drops the cached state after a change.
-    pub(crate) async fn forget(&self) {
+    pub(crate) async fn invalidate(&self) {
         *self.routers.lock().await = None;
-        *self.seen.lock().await = None;
+        *self.cached.lock().await = None;
     }
 
     /// The state that a role reports, if it is running.
@@ -194,8 +194,8 @@ impl Link {
 
     /// The proxies of this machine.
     async fn proxies(&self) -> Vec<ProxyStatus> {
-        let answers = self.ask_proxies(&ProxyRequest::Status).await.into_iter();
-        let status = answers.map(|(reply, _)| match reply {
+        let replies = self.query_proxies(&ProxyRequest::Status).await.into_iter();
+        let status = replies.map(|(reply, _)| match reply {
             Some(ProxyReply::Status(status)) => status,
             _ => ProxyStatus { silent: true, ..ProxyStatus::default() },
         });
@@ -204,27 +204,27 @@ impl Link {
 
     /// The certificates that the proxies serve to clients.
     pub(crate) async fn certificates(&self) -> Rc<Vec<ServedCertificate>> {
-        let look = async {
-            let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
-            let served = answers.filter_map(|(reply, _)| match reply {
+        let fetch = async {
+            let replies = self.query_proxies(&ProxyRequest::Certificates).await.into_iter();
+            let served = replies.filter_map(|(reply, _)| match reply {
                 Some(ProxyReply::Certificates(served)) => Some(served),
                 _ => None,
             });
             Ok(served.flatten().collect())
         };
-        fresh(&self.certificates, CERTIFICATES_FRESH, look).await.unwrap_or_default()
+        cached_or_fetch(&self.certificates, CERTIFICATES_MAX_AGE, fetch).await.unwrap_or_default()
     }
 
     /// Queries all proxies of this machine. Returns the first reply of each, if it came in time, and the connection.
-    pub(crate) async fn ask_proxies(
+    pub(crate) async fn query_proxies(
         &self,
         request: &ProxyRequest,
     ) -> Vec<(Option<ProxyReply>, Connection)> {
-        self.ask_proxies_within(request, PROXY_TIMEOUT).await
+        self.query_proxies_within(request, PROXY_TIMEOUT).await
     }
 
     /// Like [`Self::query_proxies`], with another timeout for each proxy.
-    pub(crate) async fn ask_proxies_within(
+    pub(crate) async fn query_proxies_within(
         &self,
         request: &ProxyRequest,
         limit: Duration,
@@ -235,11 +235,11 @@ impl Link {
             && let Ok(Some(mut proxy)) =
                 self.roles.connect_by(SupervisorRequest::Proxy { number }).await
         {
-            let answer = async {
+            let exchange = async {
                 proxy.say(request).await?;
                 proxy.reply_by(ProxyReply::parse).await
             };
-            let reply = timeout(limit, answer).await.ok().and_then(Result::ok);
+            let reply = timeout(limit, exchange).await.ok().and_then(Result::ok);
             proxies.push((reply, proxy));
         }
         proxies
@@ -259,20 +259,20 @@ impl From<Error> for Problem {
 }
 
 /// The cached value while it is younger than `age`, or else a new one.
-async fn fresh<T>(
-    latest: &Latest<T>,
+async fn cached_or_fetch<T>(
+    cache: &Cache<T>,
     age: Duration,
-    look: impl Future<Output = Result<T, Problem>>,
+    fetch: impl Future<Output = Result<T, Problem>>,
 ) -> Result<Rc<T>, Problem> {
     // Concurrent clients wait here for the result of the first one's query.
-    let mut latest = latest.lock().await;
-    if let Some((at, last)) = &*latest
+    let mut cache = cache.lock().await;
+    if let Some((at, last)) = &*cache
         && at.elapsed() < age
     {
         return Ok(Rc::clone(last));
     }
-    let new = Rc::new(look.await?);
-    *latest = Some((Instant::now(), Rc::clone(&new)));
+    let new = Rc::new(fetch.await?);
+    *cache = Some((Instant::now(), Rc::clone(&new)));
     Ok(new)
 }
 

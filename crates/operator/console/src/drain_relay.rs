@@ -62,16 +62,17 @@ async fn fetch(console: Rc<Console>, latest: watch::Sender<Latest>) {
 async fn send(console: Rc<Console>, node: IpAddr, mut latest: watch::Receiver<Latest>) {
     while latest.changed().await.is_ok() {
         let (sequence, json) = latest.borrow_and_update().clone();
-        let way = console.way.borrow().clone();
-        if !way.others().contains(&node) {
+        let node_client = console.node_client.borrow().clone();
+        if !node_client.others().contains(&node) {
             continue;
         }
-        let result = way.call(node, Call::post(PATH, &json)).await.map_err(|error| match error {
-            CallError::Refused { status: 404, error } if error.contains(PATH) => {
-                "its Standfast is too old to forward packets".to_owned()
-            }
-            error => error.to_string(),
-        });
+        let result =
+            node_client.call(node, Call::post(PATH, &json)).await.map_err(|error| match error {
+                CallError::Refused { status: 404, error } if error.contains(PATH) => {
+                    "its Standfast is too old to forward packets".to_owned()
+                }
+                error => error.to_string(),
+            });
         let report = RouterRequest::Relay { step: Relay::Report { node, sequence, result } };
         // Without a failover role, nothing waits for it.
         let _ = console.link.roles.role(FAILOVER, &report).await;

@@ -22,15 +22,15 @@ use crate::access::Client;
 use crate::daemon::ROLES;
 use crate::request::Problem;
 use crate::role::Console;
-use crate::server::{Connection, WRITING};
+use crate::server::{Connection, WRITE_TIMEOUT};
 
 /// Maximum number of event stream clients on the unix socket, and as many over TCP. Each has a thread in every role.
 const MAX_FOLLOWERS: usize = 12;
 /// Batches of records queued between the roles and a client. A client that overflows this queue and the roles' own
 /// queues resumes from its position.
-const QUEUE: usize = 16;
+const QUEUE_LENGTH: usize = 16;
 /// The interval of keep-alive comments, which detect dead connections.
-const ALIVE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How far a client has read: the number of the last record of each role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub(crate) struct Follower {
     position: Position,
     /// Whether it wants the stored events after its position.
     wants_stored: bool,
-    place: FollowerSlot,
+    slot: FollowerSlot,
 }
 
 /// Counts a client towards [`MAX_FOLLOWERS`] until it is dropped.
@@ -104,8 +104,8 @@ impl Follower {
                     .hint("use the id of an event, or 0 for all stored events")
             })?,
         };
-        let place = FollowerSlot::take(console, client)?;
-        Ok(Self { filter, position, wants_stored: after.is_some(), place })
+        let slot = FollowerSlot::take(console, client)?;
+        Ok(Self { filter, position, wants_stored: after.is_some(), slot })
     }
 }
 
@@ -118,9 +118,9 @@ pub(crate) async fn stream(
     console: &Rc<Console>,
     follower: Follower,
 ) -> io::Result<()> {
-    let Follower { filter, mut position, wants_stored, place: _place } = follower;
+    let Follower { filter, mut position, wants_stored, slot: _slot } = follower;
     // The stored events of all roles come first, sorted by time.
-    let (sender, batches) = channel(QUEUE);
+    let (sender, batches) = channel(QUEUE_LENGTH);
     let mut stored = Vec::new();
     for (role, name) in ROLES.into_iter().enumerate() {
         let (records, events) = Events::of(&console.link.roles, name, position.0[role]).await;
@@ -130,53 +130,53 @@ pub(crate) async fn stream(
     drop(sender);
     stored.arrange_by_key(|(_, record)| record.time);
 
-    begin(client).await?;
+    write_stream_head(client).await?;
     for (role, record) in stored {
         position.0[role] = position.0[role].max(record.seq);
-        if wants_stored && filter.wants(&record) {
-            client.put(text(role, record, position).as_bytes()).await?;
+        if wants_stored && filter.matches(&record) {
+            client.write_all(text(role, record, position).as_bytes()).await?;
         }
     }
-    let news = |(role, records): Batch| {
+    let render = |(role, records): Batch| {
         let mut out = String::new();
         for record in records {
             position.0[role] = record.seq;
-            if filter.wants(&record) {
+            if filter.matches(&record) {
                 out.push_str(&text(role, record, position));
             }
         }
         out
     };
-    relay(client, batches, WRITING, news).await
+    relay(client, batches, WRITE_TIMEOUT, render).await
 }
 
 /// Writes the head of a stream of events.
-pub(crate) async fn begin(client: &mut Connection) -> io::Result<()> {
+pub(crate) async fn write_stream_head(client: &mut Connection) -> io::Result<()> {
     let mut head = Head::response(200, b"OK", Version::Http11);
     head.add(b"content-type", b"text/event-stream");
     head.add(b"cache-control", b"no-store");
     head.add(b"connection", b"close");
-    client.begin(&head).await
+    client.write_head(&head).await
 }
 
 /// Writes events until there are no more, the client disconnects, or a write takes longer than `write_timeout`.
 pub(crate) async fn relay<T>(
     client: &mut Connection,
     mut events: Receiver<T>,
-    patience: Duration,
+    write_timeout: Duration,
     mut text: impl FnMut(T) -> String,
 ) -> io::Result<()> {
-    let mut alive = interval(ALIVE);
+    let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
     let mut rest = [0; 256];
     loop {
         tokio::select! {
             event = events.recv() => {
                 let Some(event) = event else { return Ok(()) };
-                client.put_within(text(event).as_bytes(), patience).await?;
+                client.write_within(text(event).as_bytes(), write_timeout).await?;
             }
             // The first tick is immediate. It shows the client that no event is lost from now on.
-            _ = alive.tick() => {
-                client.put_within(b":\n\n", patience).await?;
+            _ = keep_alive.tick() => {
+                client.write_within(b":\n\n", write_timeout).await?;
             }
             read = client.stream.read(&mut rest) => {
                 if read? == 0 {
@@ -201,7 +201,7 @@ async fn follow(console: Rc<Console>, role: usize, mut events: Events, to: Sende
             () = to.closed() => return,
         };
         if ROLES[role] == PROXY {
-            console.recent.forget();
+            console.journal.invalidate();
         }
         if to.send((role, records)).await.is_err() {
             return;
@@ -248,15 +248,15 @@ impl Filter {
         !self.servers.is_empty()
     }
 
-    pub(crate) fn wants(&self, record: &Record) -> bool {
+    pub(crate) fn matches(&self, record: &Record) -> bool {
         let Some(name) = &self.name else { return true };
         let Some(subject) = &record.subject else { return false };
         record.is_about(name)
             || self.servers.iter().any(|server| match &server.real_server {
                 // Events of its real servers have the subject `REAL of VIRTUAL`.
                 None => {
-                    let of_it = subject.strip_suffix(server.virtual_server.as_str());
-                    of_it.is_some_and(|rest| rest.is_empty() || rest.ends_with(" of "))
+                    let prefix = subject.strip_suffix(server.virtual_server.as_str());
+                    prefix.is_some_and(|rest| rest.is_empty() || rest.ends_with(" of "))
                 }
                 Some(real) => *subject == format!("{real} of {}", server.virtual_server),
             })
@@ -305,31 +305,37 @@ mod tests {
     }
 
     #[test]
-    fn a_position_is_read_as_it_was_written() {
+    fn position_round_trips_through_text() {
         let position = Position([0x5_a1b2, 0, 0x1f]);
         assert_eq!(position.to_string(), "5a1b2-0-1f");
         assert_eq!("5a1b2-0-1f".parse(), Ok(position));
-        for wrong in ["", "x", "5", "5-1", "5-1-2-3", "5--2", "5-x"] {
-            assert_eq!(wrong.parse::<Position>(), Err(()), "{wrong}");
+        for invalid in ["", "x", "5", "5-1", "5-1-2-3", "5--2", "5-x"] {
+            assert_eq!(invalid.parse::<Position>(), Err(()), "{invalid}");
         }
     }
 
     #[test]
-    fn without_a_name_everything_is_wanted() {
+    fn filter_without_a_name_matches_everything() {
         let filter = Filter::default();
-        assert!(filter.wants(&record(None, "started")) && filter.wants(&record(Some("A"), "x")));
+        assert!(
+            filter.matches(&record(None, "started")) && filter.matches(&record(Some("A"), "x"))
+        );
     }
 
     #[test]
-    fn a_name_means_its_subject_in_any_way_of_writing() {
+    fn filter_matches_a_name_in_any_notation() {
         let filter = Filter::of("A", Some(&farm()));
-        assert!(filter.wants(&record(Some("A"), "x")) && !filter.wants(&record(Some("B"), "x")));
-        assert!(!filter.wants(&record(None, "A")));
+        assert!(
+            filter.matches(&record(Some("A"), "x")) && !filter.matches(&record(Some("B"), "x"))
+        );
+        assert!(!filter.matches(&record(None, "A")));
         let web = record(Some("[198.51.100.1]:tcp:80"), "quorum lost");
         let real = record(Some("[10.0.0.2]:tcp:80 of [198.51.100.1]:tcp:80"), "down");
         let filter = |name| Filter::of(name, Some(&farm()));
-        assert!(filter("198.51.100.1:80").wants(&web) && filter("198.51.100.1:80").wants(&real));
-        assert!(filter("10.0.0.2").wants(&real) && !filter("10.0.0.2").wants(&web));
-        assert!(!filter("10.0.0.3").wants(&real) && !filter("198.51.100.2").wants(&web));
+        assert!(
+            filter("198.51.100.1:80").matches(&web) && filter("198.51.100.1:80").matches(&real)
+        );
+        assert!(filter("10.0.0.2").matches(&real) && !filter("10.0.0.2").matches(&web));
+        assert!(!filter("10.0.0.3").matches(&real) && !filter("198.51.100.2").matches(&web));
     }
 }

@@ -33,14 +33,14 @@ pub(crate) async fn hand_over(
         return Err(Problem::new(400, format!("the deadline can be at most {hours} h")));
     }
     let link = &console.link;
-    let seen = link.status().await?;
-    let is_announcement = matches!(find(&seen.status, name)?, Some(Found::Announcement(_)));
+    let cached = link.status().await?;
+    let is_announcement = matches!(find(&cached.status, name)?, Some(Found::Announcement(_)));
     if is_announcement && (dry_run || deadline.is_some()) {
         let reason = format!("{name} is an announce_instance: it has no dry run and no deadline");
         return Err(Problem::new(400, reason).hint("its drain lasts for drain_time"));
     }
     if !force {
-        overview::check_successor(console, &seen.status, name).await?;
+        overview::check_successor(console, &cached.status, name).await?;
     }
     let instance = name.to_owned();
     let (message, preview) = if dry_run {
@@ -50,12 +50,12 @@ pub(crate) async fn hand_over(
             other => return Err(unexpected(&other)),
         }
     } else {
-        let since = seen.status.failover.as_ref().map(|it| it.time).unwrap_or_default();
-        let order = RouterRequest::Handover { instance, deadline };
-        let moved = link.order(FAILOVER, &order, &request.by).await?;
+        let since = cached.status.failover.as_ref().map(|it| it.time).unwrap_or_default();
+        let command = RouterRequest::Handover { instance, deadline };
+        let moved = link.command(FAILOVER, &command, &request.by).await?;
         // The handover has succeeded, even if the status cannot be read now.
         let connections = (link.status().await)
-            .map(|seen| text::after_handover(&seen.status.moving_with(name), since));
+            .map(|cached| text::after_handover(&cached.status.moving_with(name), since));
         (format!("{moved}\n{}", connections.unwrap_or_default()), None)
     };
     Ok(Response::json(200, &Outcome { message: message.trim_end().to_owned(), preview }))
@@ -64,7 +64,7 @@ pub(crate) async fn hand_over(
 /// Returns the message for the client.
 pub(crate) async fn reclaim(console: &Console, name: &str, by: &str) -> Result<String, Problem> {
     find(&console.link.status().await?.status, name)?;
-    console.link.order(FAILOVER, &RouterRequest::Reclaim { instance: name.to_owned() }, by).await
+    console.link.command(FAILOVER, &RouterRequest::Reclaim { instance: name.to_owned() }, by).await
 }
 
 /// What a name refers to. `None`: the failover role is absent, which the command for it will report.
@@ -75,8 +75,8 @@ fn find<'a>(status: &'a Status, name: &str) -> Result<Option<Found<'a>>, Problem
 
 /// Refuses an upgrade while this node forwards packets for a drain: the new process would start without the rules.
 pub(crate) async fn upgrade_refusal(console: &Console) -> Option<control::daemon::Upgrade> {
-    let seen = console.link.status().await.ok()?;
-    let instances = seen.status.failover.iter().flat_map(|it| &it.instances);
+    let cached = console.link.status().await.ok()?;
+    let instances = cached.status.failover.iter().flat_map(|it| &it.instances);
     let forwarding = instances.flat_map(|it| &it.forwarding).next()?;
     let reason = format!(
         "it would reset the connections that {} still drains; repeat it when that has ended, in at \
@@ -84,6 +84,6 @@ pub(crate) async fn upgrade_refusal(console: &Console) -> Option<control::daemon
         forwarding.node,
         control::span(forwarding.deadline_in)
     );
-    let version = seen.status.daemon.version.clone();
+    let version = cached.status.daemon.version.clone();
     Some(control::daemon::Upgrade { version, refused: Some(reason) })
 }

@@ -6,9 +6,9 @@ use control::snapshot::{Item, Reach, Snapshot, State};
 use crate::request::Response;
 
 /// Status 200 without problems, else 503.
-pub(crate) fn answer(mut problems: Vec<String>, tells: bool) -> Response {
+pub(crate) fn response(mut problems: Vec<String>, shows_problems: bool) -> Response {
     let healthy = problems.is_empty();
-    if !tells {
+    if !shows_problems {
         problems.clear();
     }
     Response::json(if healthy { 200 } else { 503 }, &Health { healthy, problems })
@@ -141,29 +141,29 @@ mod tests {
             (State::Fault, RoleState::Running, 503),
             (State::Backup, RoleState::Silent, 503),
         ] {
-            assert_eq!(answer(of_node(&node(state, role)), true).status, expected);
+            assert_eq!(response(of_node(&node(state, role)), true).status, expected);
         }
-        let mut deaf = node(State::Master, RoleState::Running);
-        deaf.failover.as_mut().unwrap().instances[0].barriers.push(Barrier::default());
-        assert_eq!(answer(of_node(&deaf), true).status, 503);
-        let mut bare = node(State::Master, RoleState::Running);
+        let mut firewalled = node(State::Master, RoleState::Running);
+        firewalled.failover.as_mut().unwrap().instances[0].barriers.push(Barrier::default());
+        assert_eq!(response(of_node(&firewalled), true).status, 503);
+        let mut without_address = node(State::Master, RoleState::Running);
         let missing = Item { set: false, ..Item::default() };
-        bare.failover.as_mut().unwrap().instances[0].addresses.push(missing);
-        assert_eq!(answer(of_node(&bare), true).status, 503);
+        without_address.failover.as_mut().unwrap().instances[0].addresses.push(missing);
+        assert_eq!(response(of_node(&without_address), true).status, 503);
         // A kernel without IPVS matters only to virtual servers and synchronisation daemons.
         let balancing = Some(Balancing::default());
         let mut idle = Status { balancing, ..node(State::Master, RoleState::Running) };
-        assert_eq!(answer(of_node(&idle), true).status, 200);
+        assert_eq!(response(of_node(&idle), true).status, 200);
         idle.balancing.as_mut().unwrap().ipvs.sync_daemons.push("master lo 7".to_owned());
-        assert_eq!(answer(of_node(&idle), true).status, 503);
+        assert_eq!(response(of_node(&idle), true).status, 503);
         idle.balancing = Some(Balancing::default());
         idle.balancing.as_mut().unwrap().virtual_servers.push(VirtualServer::default());
-        assert_eq!(answer(of_node(&idle), true).status, 503);
+        assert_eq!(response(of_node(&idle), true).status, 503);
         let node = node(State::Backup, RoleState::Running);
-        assert_eq!(answer(of_instance(node.failover.as_ref(), "A"), true).status, 503);
-        assert_eq!(answer(of_instance(node.failover.as_ref(), "B"), true).status, 503);
+        assert_eq!(response(of_instance(node.failover.as_ref(), "A"), true).status, 503);
+        assert_eq!(response(of_instance(node.failover.as_ref(), "B"), true).status, 503);
         assert_eq!(
-            &**answer(of_instance(node.failover.as_ref(), "A"), false).body,
+            &**response(of_instance(node.failover.as_ref(), "A"), false).body,
             b"{\"healthy\":false}\n"
         );
     }

@@ -20,33 +20,33 @@ use crate::neighbours::{Neighbours, QuerySettings};
 use crate::request::{Problem, Request};
 
 /// How long the page's history is cached. Newer events come from the status of the roles.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_AGE: Duration = Duration::from_secs(10);
 /// Number of events per role for the page.
-const RECENT: usize = 300;
+const PAGE_EVENTS: usize = 300;
 /// Number of events per role of another node.
-const OF_OTHERS: usize = 1000;
+const OTHER_NODE_EVENTS: usize = 1000;
 
 /// A cache of the latest journal entries.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct JournalCache {
     /// The entries, and when they were read.
     read: Mutex<Option<(Instant, Rc<Vec<Entry>>)>>,
-    is_old: Cell<bool>,
+    is_stale: Cell<bool>,
 }
 
-impl Recent {
+impl JournalCache {
     /// The latest events of this node. Without a journal there are none.
     pub(crate) async fn entries(&self, link: &Link) -> Rc<Vec<Entry>> {
         // Concurrent clients wait here for the first one's read.
         let mut read = self.read.lock().await;
         if let Some((at, entries)) = &*read
-            && at.elapsed() < FRESH
-            && !self.is_old.get()
+            && at.elapsed() < MAX_AGE
+            && !self.is_stale.get()
         {
             return Rc::clone(entries);
         }
-        self.is_old.set(false);
-        let wanted = Wanted { most: Some(RECENT), ..Wanted::default() };
+        self.is_stale.set(false);
+        let wanted = Wanted { most: Some(PAGE_EVENTS), ..Wanted::default() };
         let entries = excerpt(link, wanted).await.map(|it| it.entries).unwrap_or_default();
         let entries = Rc::new(entries);
         *read = Some((Instant::now(), Rc::clone(&entries)));
@@ -54,8 +54,8 @@ impl Recent {
     }
 
     /// Marks the cache as stale after an event that only the journal has.
-    pub(crate) fn forget(&self) {
-        self.is_old.set(true);
+    pub(crate) fn invalidate(&self) {
+        self.is_stale.set(true);
     }
 }
 
@@ -72,7 +72,8 @@ pub(crate) async fn excerpt(link: &Link, wanted: Wanted) -> Result<Excerpt, Prob
 /// Parses the parameters of a request for an excerpt.
 pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
     let [since, until, most] = request.parameters(["since", "until", "most"])?;
-    let most = most.map(|most| most.parse().map_err(|_| no_number("most", &most))).transpose()?;
+    let most =
+        most.map(|most| most.parse().map_err(|_| invalid_number("most", &most))).transpose()?;
     Ok(Wanted { since: time("since", since)?, until: time("until", until)?, most })
 }
 
@@ -80,17 +81,17 @@ pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
 pub(crate) async fn timeline(
     link: &Link,
     neighbours: &Rc<Neighbours>,
-    way: &QuerySettings,
+    node_client: &QuerySettings,
     request: &Request,
 ) -> Result<Timeline, Problem> {
     let [since, until, name, details] =
         request.parameters(["since", "until", "name", "details"])?;
     let (since, until) = (time("since", since)?, time("until", until)?);
     let wanted = Wanted { since, until, most: None };
-    let seen = link.status().await?;
+    let cached = link.status().await?;
     let Excerpt { mut entries, mut left_out, mut errors } = excerpt(link, wanted.clone()).await?;
-    let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
-    for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
+    let wanted = Wanted { most: Some(OTHER_NODE_EVENTS), ..wanted };
+    for (address, mut other) in neighbours.journals(&cached.status, node_client, &wanted).await {
         control::journal::name_apart(&entries, &mut other.entries, &address.to_string());
         other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
@@ -103,11 +104,11 @@ pub(crate) async fn timeline(
 
 /// Parses a parameter in seconds since 1970.
 pub(crate) fn time(name: &str, given: Option<String>) -> Result<Option<Timestamp>, Problem> {
-    let read = |text: String| serde_json::from_str(&text).map_err(|_| no_number(name, &text));
+    let read = |text: String| serde_json::from_str(&text).map_err(|_| invalid_number(name, &text));
     given.map(read).transpose()
 }
 
-fn no_number(name: &str, given: &str) -> Problem {
+fn invalid_number(name: &str, given: &str) -> Problem {
     Problem::new(400, format!("invalid value `{given}` for `{name}`"))
         .hint("times are seconds since 1970, such as 1795263474")
 }

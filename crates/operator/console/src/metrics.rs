@@ -10,7 +10,7 @@ use control::overview::{Kind, Nodes, Weight};
 use control::snapshot::{Instance, Session, State, Statistics};
 
 /// The media type of the response.
-pub(crate) const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// When a scrape stops waiting for the comparison with other nodes. Prometheus waits for 10 s.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
@@ -50,9 +50,9 @@ struct Family<'t> {
 impl Family<'_> {
     fn add(&mut self, labels: Labels<'_>, value: impl Display) {
         self.text.push_str(&self.name);
-        for (place, (name, value)) in labels.iter().enumerate() {
+        for (index, (name, value)) in labels.iter().enumerate() {
             let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.text, "{}{name}=\"{value}\"", if place == 0 { '{' } else { ',' });
+            let _ = write!(self.text, "{}{name}=\"{value}\"", if index == 0 { '{' } else { ',' });
         }
         let end = if labels.is_empty() { "" } else { "}" };
         let _ = writeln!(self.text, "{end} {value}");
@@ -371,7 +371,7 @@ mod tests {
         assert_eq!(drifted.collect::<Vec<_>>(), expected);
     }
 
-    fn everything() -> Status {
+    fn full_status() -> Status {
         let instance =
             Instance { name: "A\"\\\n".into(), state: State::Master, ..Instance::default() };
         let tracker = Tracker {
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn every_sample_belongs_to_the_family_before_it() {
-        let text = text(&everything());
+        let text = text(&full_status());
         assert!(text.ends_with("\n# EOF\n"));
         assert!(
             text.contains(r#"standfast_vrrp_state{vrrp_instance="A\"\\\n",state="MASTER"} 1"#),
@@ -438,8 +438,8 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_one_name_and_neighbours_of_one_address_have_series_of_their_own() {
-        let mut status = everything();
+    fn duplicate_names_and_addresses_get_distinct_series() {
+        let mut status = full_status();
         status.balancing.as_mut().unwrap().virtual_servers.extend_from_within(..);
         let sessions = &mut status.failover.as_mut().unwrap().sessions;
         sessions.push(Session { interface: Some("eth1".into()), ..sessions[0].clone() });
@@ -450,7 +450,7 @@ mod tests {
     #[test]
     fn a_service_is_up_only_if_the_kernel_has_it_and_its_servers() {
         for (service, server) in [(false, true), (true, false), (true, true)] {
-            let mut status = everything();
+            let mut status = full_status();
             let web = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
             web.state = Health::Up;
             web.services.push(Service { set: service, ..Service::default() });
@@ -464,7 +464,7 @@ mod tests {
     #[test]
     fn nothing_is_announced_without_a_routing_daemon() {
         for (unheard, value) in [(None, 1), (Some("bgpd does not run".to_owned()), 0)] {
-            let mut status = everything();
+            let mut status = full_status();
             let web = &mut status.failover.as_mut().unwrap().announcements[0];
             (web.state, web.unheard) = (Reach::Announced, unheard);
             assert!(text(&status).contains(&format!(r#"{{announce_instance="w"}} {value}"#)));
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_stands_still_counts_until_its_worker_is_replaced() {
+    fn stalled_thread_counts_until_its_worker_is_replaced() {
         for (stalled, stopping, value) in [(false, false, 0), (true, false, 1), (true, true, 0)] {
             let proxies = vec![ProxyStatus { stopping, stalled, ..ProxyStatus::default() }];
             let text = text(&Status { proxies, ..Status::default() });
@@ -495,7 +495,7 @@ mod tests {
 
     #[test]
     fn the_documentation_names_every_metric_and_no_other() {
-        let text = text(&everything());
+        let text = text(&full_status());
         let samples = text.lines().filter(|line| !line.starts_with('#'));
         let names: BTreeSet<&str> =
             samples.map(|line| line.split(['{', ' ']).next().unwrap()).collect();

@@ -22,23 +22,23 @@ pub(crate) use crate::node_client::QuerySettings;
 use crate::node_client::{Call, CallError, RESPONSE_TIMEOUT};
 
 /// How long a node's summary is cached.
-const FRESH: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a node that did not respond is queried again.
-const AWAY: Duration = Duration::from_secs(4);
+const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 /// How long a client waits for a new summary before it gets the cached one.
 const CLIENT_WAIT: Duration = Duration::from_millis(300);
 /// A summary older than this is not used: the console may run for weeks without a request for the nodes.
-const OLD: Duration = Duration::from_secs(10);
+const MAX_AGE: Duration = Duration::from_secs(10);
 /// Maximum number of nodes that adverts can make known.
-const MOST: usize = 16;
+const MAX_NODES: usize = 16;
 
 /// The cached summaries of the other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Neighbours(RefCell<BTreeMap<SocketAddr, Known>>);
+pub(crate) struct Neighbours(RefCell<BTreeMap<SocketAddr, CachedNode>>);
 
 #[derive(Debug, Default)]
-struct Known {
-    asked: Option<Instant>,
+struct CachedNode {
+    queried: Option<Instant>,
     is_pending: bool,
     /// Set while the summary is older than [`MAX_AGE`]. All clients wait on it, and it closes with the response.
     awaited: Option<watch::Receiver<()>>,
@@ -52,29 +52,33 @@ struct Known {
 
 impl QuerySettings {
     /// Whether a node at this address is queried.
-    fn leads_to(&self, ip: IpAddr) -> bool {
+    fn includes(&self, ip: IpAddr) -> bool {
         self.nodes.is_empty() || self.nodes.contains(&ip)
     }
 }
 
 impl Neighbours {
     /// The other nodes. A node that cannot be queried is described from its adverts.
-    pub(crate) async fn nodes(self: &Rc<Self>, status: &Status, way: &QuerySettings) -> Vec<Node> {
-        let heard = heard(status);
-        let mut addresses: Vec<_> = heard.keys().copied().collect();
-        addresses.extend(way.others().into_iter().map(|ip| SocketAddr::new(ip, 0)));
+    pub(crate) async fn nodes(
+        self: &Rc<Self>,
+        status: &Status,
+        node_client: &QuerySettings,
+    ) -> Vec<Node> {
+        let advertising = advertising(status);
+        let mut addresses: Vec<_> = advertising.keys().copied().collect();
+        addresses.extend(node_client.others().into_iter().map(|ip| SocketAddr::new(ip, 0)));
         // The sort is stable, so an address from an advert wins: only that has the scope of a link-local address.
         addresses.arrange_by_key(SocketAddr::ip);
         addresses.dedup_by_key(|address| address.ip());
-        if let Some(port) = way.port {
-            let asked = addresses.iter().filter(|it| way.leads_to(it.ip()));
-            self.ask(asked.map(|it| with_port(*it, port)), way).await;
+        if let Some(port) = node_client.port {
+            let queried = addresses.iter().filter(|it| node_client.includes(it.ip()));
+            self.refresh(queried.map(|it| with_port(*it, port)), node_client).await;
         }
         let known = self.0.borrow();
         let mut nodes: Vec<Node> = Vec::new();
         for address in addresses {
             // The node may have been queried before a reload.
-            let port = way.port.filter(|_| way.leads_to(address.ip()));
+            let port = node_client.port.filter(|_| node_client.includes(address.ip()));
             let known = port.and_then(|port| known.get(&with_port(address, port)));
             let last = known.and_then(|known| known.node.clone());
             let error = known.and_then(|known| known.error.clone());
@@ -86,7 +90,7 @@ impl Neighbours {
                     name,
                     too_old: known.is_some_and(|it| it.is_too_old),
                     silent: error,
-                    routers: heard.get(&address).cloned().unwrap_or_default(),
+                    routers: advertising.get(&address).cloned().unwrap_or_default(),
                     started: last.as_ref().map(|it| it.started).unwrap_or_default(),
                     sources: last.as_ref().map(|it| it.sources.clone()).unwrap_or_default(),
                     last_known: last.map(|it| (it.time, it.routers)),
@@ -95,14 +99,14 @@ impl Neighbours {
             };
             nodes.push(Node { address: Some(address.ip()), ..node });
         }
-        without_repetitions(nodes, status)
+        without_duplicates(nodes, status)
     }
 
     /// Makes the next call of [`Self::nodes`] wait for new responses. `with_silent`: also from nodes that did not respond.
     pub(crate) fn expire(&self, with_silent: bool) {
         for known in self.0.borrow_mut().values_mut().filter(|it| with_silent || it.error.is_none())
         {
-            (known.asked, known.is_pending) = (None, false);
+            (known.queried, known.is_pending) = (None, false);
             known.error = None;
         }
     }
@@ -111,7 +115,7 @@ impl Neighbours {
     pub(crate) async fn journals(
         self: &Rc<Self>,
         status: &Status,
-        way: &QuerySettings,
+        node_client: &QuerySettings,
         wanted: &Wanted,
     ) -> Vec<(IpAddr, Excerpt)> {
         let mut target = format!("/v1/journal?most={}", wanted.most.unwrap_or(SHARE));
@@ -120,22 +124,22 @@ impl Neighbours {
                 target.push_str(&format!("&{name}={}", time.micros as f64 / 1e6));
             }
         }
-        let nodes = self.nodes(status, way).await;
-        let answering = nodes.iter().filter(|it| crate::nodes::has_answered(it));
-        let addresses: Vec<_> = answering.filter_map(|node| node.address).collect();
+        let nodes = self.nodes(status, node_client).await;
+        let responding = nodes.iter().filter(|it| crate::nodes::has_answered(it));
+        let addresses: Vec<_> = responding.filter_map(|node| node.address).collect();
         // The keys have the IPv6 scope, which `Node::address` lacks.
         let known: Vec<SocketAddr> = self.0.borrow().keys().copied().collect();
-        let asked = known.into_iter().filter(|address| addresses.contains(&address.ip()));
-        let asking = asked.map(|address| {
-            let (target, way) = (target.clone(), way.clone());
+        let queried = known.into_iter().filter(|address| addresses.contains(&address.ip()));
+        let query = queried.map(|address| {
+            let (target, node_client) = (target.clone(), node_client.clone());
             tokio::task::spawn_local(async move {
-                let excerpt = way.call_scoped(address, Call::get(&target)).await;
+                let excerpt = node_client.call_scoped(address, Call::get(&target)).await;
                 excerpt.map(|excerpt: Excerpt| (address.ip(), excerpt))
             })
         });
         let mut excerpts = Vec::new();
-        for answer in asking.collect::<Vec<_>>() {
-            match answer.await {
+        for response in query.collect::<Vec<_>>() {
+            match response.await {
                 Ok(Ok(excerpt)) => excerpts.push(excerpt),
                 Ok(Err(error)) => log::debug!("cannot read the journal of another node: {error}"),
                 Err(_) => {}
@@ -145,60 +149,62 @@ impl Neighbours {
     }
 
     /// Queries the nodes that are due, and waits briefly for their responses.
-    async fn ask(
+    async fn refresh(
         self: &Rc<Self>,
         addresses: impl Iterator<Item = SocketAddr>,
-        way: &QuerySettings,
+        node_client: &QuerySettings,
     ) {
-        let (mut pending, mut patience) = (Vec::new(), CLIENT_WAIT);
-        for address in addresses.take(MOST) {
+        let (mut pending, mut wait) = (Vec::new(), CLIENT_WAIT);
+        for address in addresses.take(MAX_NODES) {
             let mut known = self.0.borrow_mut();
             let known = known.entry(address).or_default();
-            let pause = if known.error.is_some() { AWAY } else { FRESH };
-            if let Some(answer) = &known.awaited {
-                pending.push(answer.clone());
-                patience = RESPONSE_TIMEOUT + CLIENT_WAIT;
+            let pause = if known.error.is_some() { RETRY_INTERVAL } else { REFRESH_INTERVAL };
+            if let Some(response) = &known.awaited {
+                pending.push(response.clone());
+                wait = RESPONSE_TIMEOUT + CLIENT_WAIT;
             }
-            if known.is_pending || known.asked.is_some_and(|asked| asked.elapsed() < pause) {
+            if known.is_pending || known.queried.is_some_and(|queried| queried.elapsed() < pause) {
                 continue;
             }
-            let (asking, answer) = watch::channel(());
-            if known.error.is_none() && known.asked.is_none_or(|asked| asked.elapsed() > OLD) {
-                known.awaited = Some(answer.clone());
-                patience = RESPONSE_TIMEOUT + CLIENT_WAIT;
+            let (query, response) = watch::channel(());
+            if known.error.is_none()
+                && known.queried.is_none_or(|queried| queried.elapsed() > MAX_AGE)
+            {
+                known.awaited = Some(response.clone());
+                wait = RESPONSE_TIMEOUT + CLIENT_WAIT;
             }
-            known.asked = Some(Instant::now());
+            known.queried = Some(Instant::now());
             known.is_pending = true;
-            let (this, way) = (Rc::clone(self), way.clone());
-            pending.push(answer);
+            let (this, node_client) = (Rc::clone(self), node_client.clone());
+            pending.push(response);
             tokio::task::spawn_local(async move {
-                let answer = way.call_scoped(address, Call::get("/v1/node")).await;
+                let response = node_client.call_scoped(address, Call::get("/v1/node")).await;
                 let mut known = this.0.borrow_mut();
                 let known = known.entry(address).or_default();
                 (known.is_pending, known.awaited) = (false, None);
-                known.is_too_old = matches!(answer, Err(CallError::TooOld));
-                match answer {
+                known.is_too_old = matches!(response, Err(CallError::TooOld));
+                match response {
                     Ok(mut node) => {
                         crate::nodes::align_clock(&mut node, crate::overview::now());
                         (known.node, known.error) = (Some(node), None);
                     }
                     Err(error) => known.error = Some(error.to_string()),
                 }
-                drop(asking);
+                drop(query);
             });
         }
         let all = async {
-            for mut answer in pending {
+            for mut response in pending {
                 // If the task has failed, the cached summary stays.
-                let _ = answer.changed().await;
+                let _ = response.changed().await;
             }
         };
-        let _ = timeout(patience, all).await;
+        let _ = timeout(wait, all).await;
     }
 }
 
 /// Removes duplicates: a node may have several addresses, and some may belong to this node.
-fn without_repetitions(nodes: Vec<Node>, status: &Status) -> Vec<Node> {
+fn without_duplicates(nodes: Vec<Node>, status: &Status) -> Vec<Node> {
     let instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let ours: Vec<IpAddr> = instances.filter_map(|instance| instance.source).collect();
     let mut kept: Vec<Node> = Vec::new();
@@ -225,7 +231,7 @@ fn with_port(mut address: SocketAddr, port: u16) -> SocketAddr {
 }
 
 /// The nodes whose adverts are accepted, with the routers that those describe. The port is 0.
-fn heard(status: &Status) -> BTreeMap<SocketAddr, Vec<Router>> {
+fn advertising(status: &Status) -> BTreeMap<SocketAddr, Vec<Router>> {
     let mut nodes: BTreeMap<SocketAddr, Vec<Router>> = BTreeMap::new();
     let Some(snapshot) = &status.failover else { return nodes };
     for instance in &snapshot.instances {
@@ -266,33 +272,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_nodes_are_named_the_sender_of_an_advert_is_not_queried() {
-        let stranger = Peer {
+    fn unlisted_advert_sender_is_not_queried_if_nodes_are_listed() {
+        let unlisted = Peer {
             address: [127, 0, 0, 66].into(),
             priority: Some(150),
             interval: None,
             heard_ago: Some(0.1),
             configured: false,
         };
-        let instance = Instance { peers: vec![stranger], ..Instance::default() };
+        let instance = Instance { peers: vec![unlisted], ..Instance::default() };
         let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };
         let status = Status { failover: Some(snapshot), ..Status::default() };
-        let asked = |nodes: Vec<IpAddr>| {
+        let queried = |nodes: Vec<IpAddr>| {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let (neighbours, way) = (
+            let (neighbours, node_client) = (
                 Rc::<Neighbours>::default(),
                 QuerySettings { port: Some(1), nodes, ..QuerySettings::default() },
             );
-            tokio::task::LocalSet::new().block_on(&runtime, neighbours.nodes(&status, &way));
+            tokio::task::LocalSet::new()
+                .block_on(&runtime, neighbours.nodes(&status, &node_client));
             neighbours.0.take().into_keys().map(|it| it.ip().to_string()).collect::<Vec<_>>()
         };
-        assert_eq!(asked(vec![]), ["127.0.0.66"]);
-        assert_eq!(asked(vec![[127, 0, 0, 2].into()]), ["127.0.0.2"]);
+        assert_eq!(queried(vec![]), ["127.0.0.66"]);
+        assert_eq!(queried(vec![[127, 0, 0, 2].into()]), ["127.0.0.2"]);
     }
 
     #[test]
-    fn a_named_link_local_node_is_the_one_that_was_heard() {
+    fn listed_link_local_node_is_merged_with_its_adverts() {
         let address = "fe80::2".parse().unwrap();
         let peer = Peer {
             address,
@@ -310,23 +317,23 @@ mod tests {
             ..Snapshot::default()
         };
         let status = Status { failover: Some(snapshot), ..Status::default() };
-        let way = QuerySettings { nodes: vec![address], ..QuerySettings::default() };
+        let node_client = QuerySettings { nodes: vec![address], ..QuerySettings::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let nodes = runtime.block_on(Rc::<Neighbours>::default().nodes(&status, &way));
+        let nodes = runtime.block_on(Rc::<Neighbours>::default().nodes(&status, &node_client));
         assert_eq!(nodes.iter().map(|it| it.routers.len()).collect::<Vec<_>>(), [1]);
     }
 
     #[test]
-    fn an_old_answer_does_not_stand_for_a_node_that_has_died_since() {
+    fn stale_summary_is_not_used_for_a_dead_node() {
         let dead = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
         let address = dead.local_addr().unwrap();
-        let known = Known {
-            asked: Instant::now().checked_sub(OLD * 2),
+        let known = CachedNode {
+            queried: Instant::now().checked_sub(MAX_AGE * 2),
             node: Some(Node { routers: vec![Router::default()], ..Node::default() }),
-            ..Known::default()
+            ..CachedNode::default()
         };
         let neighbours = Rc::new(Neighbours(RefCell::new([(address, known)].into())));
-        let way = QuerySettings {
+        let node_client = QuerySettings {
             port: Some(address.port()),
             nodes: vec![address.ip()],
             ..QuerySettings::default()
@@ -334,7 +341,10 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let status = Status::default();
         let viewers = async {
-            tokio::join!(neighbours.nodes(&status, &way), neighbours.nodes(&status, &way))
+            tokio::join!(
+                neighbours.nodes(&status, &node_client),
+                neighbours.nodes(&status, &node_client)
+            )
         };
         let (first, second) = tokio::task::LocalSet::new().block_on(&runtime, viewers);
         for nodes in [first, second] {
@@ -343,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn adverts_tell_of_a_node_that_is_not_asked() {
+    fn adverts_describe_a_node_that_is_not_queried() {
         let master = Peer {
             address: [198, 51, 100, 12].into(),
             priority: Some(150),
@@ -360,8 +370,8 @@ mod tests {
         };
         let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };
         let status = Status { failover: Some(snapshot), ..Status::default() };
-        let heard = heard(&status);
-        let states: Vec<_> = heard.values().map(|it| (it[0].state, it[0].priority)).collect();
+        let advertising = advertising(&status);
+        let states: Vec<_> = advertising.values().map(|it| (it[0].state, it[0].priority)).collect();
         assert_eq!(states, [(Some(State::Master), 150), (None, 0)]);
     }
 }

@@ -12,7 +12,7 @@ use crate::daemon::FAILOVER;
 use crate::{drift, problems};
 
 /// Maximum number of states of a router from before the role started.
-const EARLIER: usize = 64;
+const MAX_EARLIER_STATES: usize = 64;
 
 /// The smallest clock offset that is reported, in seconds. A node's summary may be cached for several seconds.
 pub(crate) const CLOCK_TOLERANCE: f64 = 60.0;
@@ -29,7 +29,7 @@ fn change(record: &Record) -> Option<Period> {
     Some(Period { since: record.time, state })
 }
 
-impl From<&Instance> for Brief {
+impl From<&Instance> for RouterSummary {
     fn from(instance: &Instance) -> Self {
         let mut states: Vec<_> = instance.history.iter().filter_map(change).collect();
         if states.is_empty() {
@@ -49,7 +49,7 @@ impl From<&Instance> for Brief {
     }
 }
 
-struct Brief(Router);
+struct RouterSummary(Router);
 
 /// The summary of this node. `past` has the entries of its journals.
 pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
@@ -63,7 +63,7 @@ pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
         started: status.daemon.started,
         time: now,
         sources: instances().filter_map(|instance| instance.source).collect(),
-        routers: instances().map(|instance| brief(instance, past)).collect(),
+        routers: instances().map(|instance| router_summary(instance, past)).collect(),
         announcements: Some(announcements.flat_map(announced).collect()),
         problems: problems::of(status, now),
         ..Node::default()
@@ -80,15 +80,15 @@ fn announced(of: &Announcement) -> impl Iterator<Item = Announced> {
 }
 
 /// The summary of an instance, including its states from before the role started.
-fn brief(instance: &Instance, past: &[Entry]) -> Router {
-    let Brief(mut router) = instance.into();
+fn router_summary(instance: &Instance, past: &[Entry]) -> Router {
+    let RouterSummary(mut router) = instance.into();
     let first = router.states.first().map(|period| period.since).unwrap_or_default();
     let earlier = past.iter().filter(|entry| entry.role == FAILOVER).filter_map(Entry::event);
     let earlier = earlier
         .filter(|event| event.subject.as_ref() == Some(&instance.name) && event.time < first)
         .filter_map(change);
     let mut states: Vec<_> = earlier.collect();
-    states.drain(..states.len().saturating_sub(EARLIER));
+    states.drain(..states.len().saturating_sub(MAX_EARLIER_STATES));
     states.append(&mut router.states);
     router.states = states;
     router
@@ -135,16 +135,16 @@ impl<'a> Row<'a> {
     /// All virtual routers, those of this node first.
     pub(crate) fn all(nodes: &'a [Node]) -> Vec<Self> {
         let mut rows: Vec<Self> = Vec::new();
-        for (place, node) in nodes.iter().enumerate() {
+        for (index, node) in nodes.iter().enumerate() {
             for router in &node.routers {
                 let same =
-                    |row: &&mut Self| row.cells[place].is_none() && row.router.is_same(router);
+                    |row: &&mut Self| row.cells[index].is_none() && row.router.is_same(router);
                 if let Some(row) = rows.iter_mut().find(same) {
-                    row.cells[place] = Some(router);
+                    row.cells[index] = Some(router);
                     continue;
                 }
                 let mut cells = vec![None; nodes.len()];
-                cells[place] = Some(router);
+                cells[index] = Some(router);
                 rows.push(Self { router, cells });
             }
         }
@@ -156,14 +156,14 @@ impl<'a> Row<'a> {
     }
 
     /// Whether exactly one node has the address, and all others could take over.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.states().filter(|state| *state == State::Master).count() == 1
             && !self.states().any(|state| matches!(state, State::Fault | State::Init))
     }
 }
 
 /// Seconds after which two masters, or none, no longer count as a takeover in progress.
-const LASTING: f64 = 3.0;
+const TAKEOVER_GRACE: f64 = 3.0;
 
 /// Whether the summary of a node comes from its API, and not only from its adverts.
 pub(crate) fn has_answered(node: &Node) -> bool {
@@ -186,7 +186,8 @@ fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     }
     let problem = |on_nodes: Vec<&Announced>| {
         let last = on_nodes.iter().max_by_key(|it| it.since)?;
-        let is_out = on_nodes.iter().all(|it| !it.announced) && last.since.until(now) >= LASTING;
+        let is_out =
+            on_nodes.iter().all(|it| !it.announced) && last.since.until(now) >= TAKEOVER_GRACE;
         is_out.then(|| Problem {
             weight,
             subject: last.name.clone(),
@@ -214,8 +215,8 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
             })
             .collect();
         let since = row.cells.iter().flatten().map(|router| router.since).max();
-        let is_short = since.is_none_or(|since| since.until(now) < LASTING);
-        let is_told = nodes.iter().flat_map(|node| &node.problems).any(|problem| {
+        let is_short = since.is_none_or(|since| since.until(now) < TAKEOVER_GRACE);
+        let is_reported = nodes.iter().flat_map(|node| &node.problems).any(|problem| {
             problem.kind == Some(Kind::TwoMasters) && problem.subject == row.router.name
         });
         let is_known = row.cells.iter().all(|cell| cell.is_none_or(|it| it.state.is_some()));
@@ -240,7 +241,7 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
                 why: "none of the nodes is MASTER".to_owned(),
                 ..problem
             });
-        } else if masters.len() > 1 && !is_short && !is_told {
+        } else if masters.len() > 1 && !is_short && !is_reported {
             let names: Vec<_> = masters.iter().map(|(node, _)| node.name.as_str()).collect();
             found.push(Problem {
                 weight: Weight::Outage,
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_all_nodes_together_show_an_address_that_nobody_or_two_have() {
+    fn address_with_no_master_or_two_is_a_problem() {
         use State::{Backup, Fault, Master};
         let pair = |a, b, since| [node("lb1", Some(a), since), node("lb2", Some(b), since)];
         assert_eq!(found(&pair(Master, Backup, 10)), Vec::<String>::new());
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_one_router_id_are_told_apart() {
+    fn nodes_with_the_same_router_id_get_distinct_names() {
         let other = Node { address: Some([198, 51, 100, 12].into()), ..node("LVS", None, 0) };
         let mut nodes = [node("LVS", None, 0), other];
         name_apart(&mut nodes);
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_tells_is_not_told_again() {
+    fn problem_reported_by_a_node_is_not_repeated() {
         let mut nodes =
             [node("lb1", Some(State::Master), 10), node("lb2", Some(State::Master), 10)];
         nodes[1].problems = vec![Problem {
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn routers_belong_together_by_number_and_name_or_address() {
+    fn routers_are_matched_by_vrid_and_name_or_address() {
         let mut other = node("lb2", Some(State::Backup), 10);
         other.routers[0].name = "web_backup".into();
         let nodes = [node("lb1", Some(State::Master), 10), other.clone()];

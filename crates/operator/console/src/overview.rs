@@ -24,15 +24,15 @@ use crate::traffic::Meter;
 use crate::{drift, nodes, problems, published, traffic};
 
 /// The minimum interval between two traffic samples, in seconds.
-const SAMPLED: f64 = 0.9;
+const SAMPLE_INTERVAL: f64 = 0.9;
 /// Length of the graphs in seconds.
-const SHOWN: f64 = 300.0;
+const GRAPH_LENGTH: f64 = 300.0;
 
 /// The pause before a new difference between nodes is checked again.
-const SETTLE: Duration = Duration::from_millis(200);
+const RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// Allows scripts, styles and requests only from this server, and forbids embedding the page in a frame.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -48,12 +48,12 @@ pub(crate) struct Overview {
     /// The rates of the group while the page was open.
     samples: RefCell<VecDeque<Sample>>,
     /// The kind of problem if the last request found that a proxy had disappeared.
-    misses_proxy: Cell<Option<Kind>>,
+    lost_proxy: Cell<Option<Kind>>,
 }
 
 impl Overview {
     /// The overrides have changed, so the next comparison must not rely on the last one.
-    pub(crate) fn forget_differences(&self) {
+    pub(crate) fn reset_differences(&self) {
         self.differences.take();
     }
 
@@ -62,11 +62,11 @@ impl Overview {
         self.meter.borrow_mut().read(status, now())
     }
 
-    fn note_traffic(&self, nodes: &Nodes, now: Timestamp) {
+    fn record_traffic(&self, nodes: &Nodes, now: Timestamp) {
         let mut samples = self.samples.borrow_mut();
         // The clock may have been set back.
-        samples.retain(|it| it.time <= now && it.time.until(now) <= SHOWN);
-        if samples.back().is_none_or(|last| last.time.until(now) >= SAMPLED)
+        samples.retain(|it| it.time <= now && it.time.until(now) <= GRAPH_LENGTH);
+        if samples.back().is_none_or(|last| last.time.until(now) >= SAMPLE_INTERVAL)
             && let Some(rates) = traffic::of_group(&nodes.nodes)
         {
             samples.push_back(Sample { time: now, rates });
@@ -80,23 +80,23 @@ pub(crate) fn now() -> Timestamp {
 
 /// This node's summary, for another node.
 pub(crate) async fn node(console: &Console) -> Result<Response, Problem> {
-    let seen = console.link.status().await?;
-    let traffic = console.overview.measure(&seen.status);
-    Ok(Response::json(200, &Node { traffic, ..here(console, &seen.status).await }))
+    let cached = console.link.status().await?;
+    let traffic = console.overview.measure(&cached.status);
+    Ok(Response::json(200, &Node { traffic, ..here(console, &cached.status).await }))
 }
 
 /// This node, with the problems that its status does not show.
 async fn here(console: &Console, status: &Status) -> Node {
-    let mut past = console.recent.entries(&console.link).await;
+    let mut past = console.journal.entries(&console.link).await;
     let missed = problems::of_lost_proxy(status, &past);
-    if missed.is_some_and(|it| it.kind != console.overview.misses_proxy.get()) {
+    if missed.is_some_and(|it| it.kind != console.overview.lost_proxy.get()) {
         // The proxy may have been stopped since the journal was read.
-        console.recent.forget();
-        past = console.recent.entries(&console.link).await;
+        console.journal.invalidate();
+        past = console.journal.entries(&console.link).await;
     }
     let mut here = nodes::here(status, &past, now());
     let lost = problems::of_lost_proxy(status, &past);
-    console.overview.misses_proxy.set(lost.as_ref().and_then(|it| it.kind));
+    console.overview.lost_proxy.set(lost.as_ref().and_then(|it| it.kind));
     // HAProxy replaces our proxy after a rollback. Ours has the same process name, so `LostProxy` is kept.
     let is_replaced = || status.proxies.is_empty() && sys::process::runs_here("haproxy");
     here.problems.extend(lost.filter(|it| it.kind != Some(Kind::StoppedProxy) || !is_replaced()));
@@ -132,10 +132,11 @@ async fn with_others(
     status: &Status,
     here: impl Future<Output = Node>,
 ) -> Vec<Node> {
-    let way = console.way.borrow().clone();
-    let (here, mut nodes) = tokio::join!(here, console.overview.neighbours.nodes(status, &way));
+    let node_client = console.node_client.borrow().clone();
+    let (here, mut nodes) =
+        tokio::join!(here, console.overview.neighbours.nodes(status, &node_client));
     for node in &mut nodes {
-        node.listed = node.address.is_some_and(|it| way.nodes.contains(&it));
+        node.listed = node.address.is_some_and(|it| node_client.nodes.contains(&it));
         // The node may have failed before its summary was first requested.
         if node.silent.is_some() && node.last_known.is_none() {
             let name = node.address.and_then(|it| console.peers.identity(it).1);
@@ -159,7 +160,7 @@ async fn compared(console: &Console, status: &Status, here: impl AsyncFn() -> No
     let mut problems = nodes::together(&nodes, now());
     let known = &console.overview.differences;
     if differences(&problems).iter().any(|it| !known.borrow().contains(it)) {
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(RECHECK_DELAY).await;
         console.overview.neighbours.expire(false);
         nodes = with_others(console, status, here()).await;
         problems = nodes::together(&nodes, now());
@@ -203,23 +204,23 @@ pub(crate) async fn page(
     may_change: bool,
 ) -> Result<Response, Problem> {
     let [search, all, span] = request.known_parameters(["q", "all", "span"]);
-    let seen = console.link.status().await?;
-    let nodes = nodes(console, &seen.status).await;
-    let past = console.recent.entries(&console.link).await;
-    let ipvs_overrides = ipvs_overrides(console, &seen.status).await;
+    let cached = console.link.status().await?;
+    let nodes = nodes(console, &cached.status).await;
+    let past = console.journal.entries(&console.link).await;
+    let ipvs_overrides = ipvs_overrides(console, &cached.status).await;
     let window = span.as_ref().and_then(|span| span.parse().ok());
     let recent = crate::recent::for_page(console, window, may_change, &nodes.nodes).await;
     let now = now();
-    console.overview.note_traffic(&nodes, now);
+    console.overview.record_traffic(&nodes, now);
     let mut samples = console.overview.samples.borrow_mut();
     let view = View {
-        status: &seen.status,
+        status: &cached.status,
         nodes: &nodes,
         past: &past,
         recent: &recent,
         ipvs_overrides: &ipvs_overrides,
         samples: samples.make_contiguous(),
-        asked: PageParams {
+        params: PageParams {
             search: search.unwrap_or_default().trim().to_owned(),
             all: all.is_some(),
             span: span.and_then(|span| span.parse().ok()).filter(|span| *span > 0),
@@ -246,13 +247,13 @@ async fn ipvs_overrides(console: &Console, status: &Status) -> BTreeMap<Target, 
 }
 
 fn html(status: u16, text: String) -> Response {
-    let mut answer = Response::new(status, HTML, Rc::new(text.into_bytes()));
-    answer.fields.extend([
-        ("content-security-policy", POLICY.to_owned()),
+    let mut response = Response::new(status, HTML, Rc::new(text.into_bytes()));
+    response.headers.extend([
+        ("content-security-policy", CONTENT_SECURITY_POLICY.to_owned()),
         ("x-content-type-options", "nosniff".to_owned()),
         ("referrer-policy", "no-referrer".to_owned()),
     ]);
-    answer
+    response
 }
 
 /// The error page. After status 401, a browser prompts for the token as a password.
@@ -271,14 +272,14 @@ pub(crate) fn refusal(request: &Request, problem: Problem) -> Response {
             _ => problem.hint.as_deref().unwrap_or_default(),
         }
     );
-    let mut answer = html(problem.status, text);
+    let mut response = html(problem.status, text);
     // The page's script has its own prompt for a token.
     let bearer = request.head.get(b"authorization").is_some_and(|it| it.starts_with(b"Bearer "));
     if problem.status == 401 {
         let scheme = if bearer { "Bearer" } else { "Basic realm=\"Standfast\", charset=\"UTF-8\"" };
-        answer.fields.push(("www-authenticate", scheme.to_owned()));
+        response.headers.push(("www-authenticate", scheme.to_owned()));
     }
-    answer
+    response
 }
 
 /// A static file of the page.
@@ -289,7 +290,7 @@ pub(crate) fn file(name: &str) -> Result<Response, Problem> {
         "icon.svg" => ("image/svg+xml", include_str!("../page/icon.svg")),
         _ => return Err(Problem::new(404, format!("the page has no file {name}"))),
     };
-    let mut answer = Response::new(200, kind, Rc::new(text.as_bytes().to_vec()));
-    answer.fields.push(("x-content-type-options", "nosniff".to_owned()));
-    Ok(answer)
+    let mut response = Response::new(200, kind, Rc::new(text.as_bytes().to_vec()));
+    response.headers.push(("x-content-type-options", "nosniff".to_owned()));
+    Ok(response)
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! One task for each node repeats this until both have the same fingerprint: after a change, a start or a reload,
-//! after each event of VRRP (a link has come up, a partition has healed), and every [`IDLE`]. VRRP never waits for it.
+//! after each event of VRRP (a link has come up, a partition has healed), and every [`IDLE_INTERVAL`]. VRRP never waits for it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,11 +34,11 @@ use crate::{drain_relay, replica};
 
 const PATH: &str = "/v1/group/exchange";
 /// The interval between exchanges while nothing changes.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause after a failed exchange. It doubles up to the second value.
 const RETRY: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The shortest interval between two exchanges of a task.
-const SPACING: Duration = Duration::from_millis(50);
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other nodes.
 pub(crate) struct Peers {
@@ -61,7 +61,7 @@ struct Peer {
 
 /// The request of an exchange.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Offer {
+pub(crate) struct ExchangeRequest {
     /// `None`: the sender cannot read its store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
@@ -73,7 +73,7 @@ pub(crate) struct Offer {
 
 /// The response of an exchange.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ExchangeResponse {
     id: String,
     name: String,
     /// The node's clock, for the times in `servers`.
@@ -143,7 +143,7 @@ pub(crate) fn start(console: &Rc<Console>, is_in_group: bool) {
     let mut tasks = console.peers.tasks.borrow_mut();
     tasks.drain(..).for_each(|task| task.abort());
     if is_in_group {
-        let nodes: BTreeSet<IpAddr> = console.way.borrow().nodes.iter().copied().collect();
+        let nodes: BTreeSet<IpAddr> = console.node_client.borrow().nodes.iter().copied().collect();
         tasks.extend(drain_relay::start(console, &nodes));
         tasks.extend(nodes.into_iter().map(|it| spawn_local(sync(Rc::clone(console), it))));
         tasks.push(spawn_local(follow_vrrp(Rc::clone(console))));
@@ -165,7 +165,7 @@ async fn sync(console: Rc<Console>, address: IpAddr) {
     };
     let (mut pause, mut is_due, mut reported) = (RETRY[0], true, None);
     loop {
-        let is_other = console.way.borrow().others().contains(&address);
+        let is_other = console.node_client.borrow().others().contains(&address);
         if is_other && (is_due || !is_current()) {
             let missed = exchange(&console, address, &plan).await.missed;
             let missed = missed.filter(|it| it.reason != Reason::NotInEffect);
@@ -178,13 +178,13 @@ async fn sync(console: Rc<Console>, address: IpAddr) {
             reported = missed.map(|it| it.reason);
         }
         let is_done = !is_other || is_current();
-        let wait = if is_done { IDLE } else { pause };
+        let wait = if is_done { IDLE_INTERVAL } else { pause };
         pause = if is_done { RETRY[0] } else { (2 * pause).min(RETRY[1]) };
         is_due = timeout(wait, woken.changed()).await.is_err();
         if !is_due {
             is_due = *woken.borrow();
             // A command sends its records itself.
-            sleep(SPACING).await;
+            sleep(MIN_INTERVAL).await;
             is_due |= *woken.borrow_and_update();
         }
     }
@@ -205,7 +205,7 @@ async fn follow_vrrp(console: Rc<Console>) {
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(IDLE);
+        pause = (2 * pause).min(IDLE_INTERVAL);
     }
 }
 
@@ -218,7 +218,7 @@ pub(crate) fn exchange_with_all(
         let (console, plan) = (Rc::clone(console), plan.clone());
         spawn_local(async move { exchange(&console, address, &plan).await })
     };
-    let tasks: Vec<_> = console.way.borrow().others().into_iter().map(start).collect();
+    let tasks: Vec<_> = console.node_client.borrow().others().into_iter().map(start).collect();
     let console = Rc::clone(console);
     async move {
         let mut nodes = Vec::new();
@@ -245,13 +245,15 @@ async fn exchange(console: &Rc<Console>, address: IpAddr, plan: &Exchange) -> No
     let shared = state
         .filter(|_| plan.confirms || fingerprint != peer.fingerprint)
         .map(|it| it.set.share(overrides::now()));
-    let offer = Offer { fingerprint, shared, query: plan.query.clone() };
-    let body = serde_json::to_vec(&offer).unwrap_or_default();
+    let request = ExchangeRequest { fingerprint, shared, query: plan.query.clone() };
+    let body = serde_json::to_vec(&request).unwrap_or_default();
     let timeout = if peer.is_unreachable { plan.timeout_if_down } else { plan.timeout };
-    let way = console.way.borrow().clone();
-    let response = way.call::<Answer>(address, Call { timeout, ..Call::post(PATH, &body) }).await;
+    let node_client = console.node_client.borrow().clone();
+    let response = node_client
+        .call::<ExchangeResponse>(address, Call { timeout, ..Call::post(PATH, &body) })
+        .await;
     let (peer, node) = match response {
-        Ok(Answer { id, name, now, fingerprint, shared, missed, servers }) => {
+        Ok(ExchangeResponse { id, name, now, fingerprint, shared, missed, servers }) => {
             let mut node = servers.unwrap_or(NodeServers { missed, ..NodeServers::default() });
             let (effects, here) =
                 (node.servers.iter_mut().map(|it| &mut it.overrides), overrides::now());
@@ -297,8 +299,8 @@ fn missed(error: &CallError) -> Missed {
 /// Responds to another node.
 pub(crate) async fn respond(
     console: &Rc<Console>,
-    Offer { fingerprint, shared, query }: Offer,
-) -> Answer {
+    ExchangeRequest { fingerprint, shared, query }: ExchangeRequest,
+) -> ExchangeResponse {
     let is_same = |state: &State| Some(state.set.fingerprint()) == fingerprint;
     let unstored = |message| Some(Missed::new(Reason::CannotStore, message));
     let (state, missed) = match shared {
@@ -317,7 +319,7 @@ pub(crate) async fn respond(
     };
     let now = overrides::now();
     let is_wanted = |state: &&State| fingerprint.is_some() && !is_same(state);
-    Answer {
+    ExchangeResponse {
         id: console.peers.id.clone(),
         name: servers::name(state.as_deref()),
         now,

@@ -14,7 +14,7 @@ use sorting::Arrange as _;
 use crate::page::html::plain;
 
 /// Number of servers that a problem names.
-const NAMED: usize = 3;
+const MAX_NAMES: usize = 3;
 
 /// How long the crash of a worker is reported, in seconds.
 const CRASH_SHOWN_FOR: f64 = 600.0;
@@ -23,7 +23,7 @@ const CRASH_SHOWN_FOR: f64 = 600.0;
 const PEER_GRACE: u32 = 5;
 
 /// The consequence of a backend without a server.
-const TURNED_AWAY: &str = "clients are rejected (HTTP clients get status 503)";
+const CLIENTS_REJECTED: &str = "clients are rejected (HTTP clients get status 503)";
 
 /// The subject of problems that concern a whole proxy.
 pub const PROXY: &str = "haproxy";
@@ -205,11 +205,11 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
         let explain = format!("standfast explain {}", instance.name);
         if instance.state == State::Fault {
             let tracked = instance.priority.terms.iter().find_map(|term| {
-                let is_it = |tracker: &&Tracker| {
+                let is_tracked = |tracker: &&Tracker| {
                     (&tracker.kind, &tracker.name) == (&term.kind, &term.name)
                         && tracker.state == "down"
                 };
-                snapshot.trackers.iter().find(is_it).filter(|_| term.weight.is_none())
+                snapshot.trackers.iter().find(is_tracked).filter(|_| term.weight.is_none())
             });
             let detail = tracked.map(|it| it.detail.clone()).filter(|it| !it.is_empty());
             found.push(Problem {
@@ -305,7 +305,7 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
     let down: Vec<&RealServer> = of.real_servers.iter().filter(is_down).collect();
     let all = of.real_servers.len();
     let reason = down.first().map(|first| first.cause.clone()).unwrap_or_default();
-    let command = format!("standfast explain {}", word(&of.name));
+    let command = format!("standfast explain {}", shell_word(&of.name));
     if of.state == Health::Down {
         let sorry = of.sorry_server.as_ref().filter(|sorry| sorry.active);
         let what = match down.len() {
@@ -329,15 +329,15 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
             ..problem(
                 Weight::Degraded,
                 &of.name,
-                few_down(all, &down.iter().map(|it| it.name.as_str()).collect::<Vec<_>>()),
+                servers_down(all, &down.iter().map(|it| it.name.as_str()).collect::<Vec<_>>()),
             )
         });
     }
-    let ordered = of
+    let overridden = of
         .real_servers
         .iter()
         .filter(|server| matches!(server.order, Some(Override::Drain { .. } | Override::Disable)));
-    for server in ordered {
+    for server in overridden {
         let what = match server.order {
             Some(Override::Drain { finished: true, .. }) => "is drained",
             Some(Override::Drain { .. }) => "is draining",
@@ -345,7 +345,7 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
         };
         found.push(Problem {
             // The name includes the protocol; otherwise it would select both the TCP and the UDP virtual server.
-            command: format!("standfast server enable '{}' {}", of.name, word(&server.name)),
+            command: format!("standfast server enable '{}' {}", of.name, shell_word(&server.name)),
             since: server.ordered,
             ..problem(Weight::Intended, &of.name, format!("{} {what}", plain(&server.name)))
         });
@@ -353,16 +353,16 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
 }
 
 /// A server's name as an argument in a shell.
-fn word(name: &str) -> String {
+fn shell_word(name: &str) -> String {
     let name = plain(name);
     if name.contains([' ', '[']) { format!("'{name}'") } else { name }
 }
 
 /// `2 of 12 servers are down: a, b`.
-fn few_down(all: usize, names: &[&str]) -> String {
-    let named: Vec<_> = names.iter().take(NAMED).map(|name| plain(name)).collect();
+fn servers_down(all: usize, names: &[&str]) -> String {
+    let named: Vec<_> = names.iter().take(MAX_NAMES).map(|name| plain(name)).collect();
     let named = named.join(", ");
-    let more = names.len().saturating_sub(NAMED);
+    let more = names.len().saturating_sub(MAX_NAMES);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let verb = if names.len() == 1 { "is" } else { "are" };
     format!("{} of {all} servers {verb} down: {named}{more}", names.len())
@@ -394,7 +394,7 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, PROXY, "a proxy thread is stalled")
         });
     }
-    if let Some(last) = proxy.exhausted.filter(|last| *last < NOW) {
+    if let Some(last) = proxy.exhausted.filter(|last| *last < RECENT_SECONDS) {
         found.push(Problem {
             why: format!(
                 "{} connections are open; {last} s ago a new one could not be accepted",
@@ -424,8 +424,8 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, PROXY, "no more connections are accepted")
         });
     }
-    let is_told = |state: &str| state == "OPEN" || state == "FULL" && is_full;
-    for frontend in proxy.frontends.iter().filter(|it| !is_told(&it.state)) {
+    let needs_no_report = |state: &str| state == "OPEN" || state == "FULL" && is_full;
+    for frontend in proxy.frontends.iter().filter(|it| !needs_no_report(&it.state)) {
         let (weight, what, remedy) = match frontend.state.as_str() {
             "FULL" => (Weight::Outage, "no more connections are accepted", "maxconn is reached"),
             _ => (Weight::Intended, "paused", "`enable frontend` on the stats socket resumes it"),
@@ -477,7 +477,7 @@ fn outage(name: &str, outage: &Outage) -> Problem {
 }
 
 /// A failure counts as current for this many seconds.
-const NOW: u32 = 60;
+const RECENT_SECONDS: u32 = 60;
 
 /// Adds a problem for each notable kind of failed session.
 fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec<Problem>) {
@@ -515,9 +515,9 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     let all = backend.servers.len();
     let (weight, what, remedy) = match backend.state.as_str() {
         "DOWN" => {
-            (Weight::Outage, format!("{} of {all} servers are down", down.len()), TURNED_AWAY)
+            (Weight::Outage, format!("{} of {all} servers are down", down.len()), CLIENTS_REJECTED)
         }
-        _ => (Weight::Degraded, few_down(all, &names), ""),
+        _ => (Weight::Degraded, servers_down(all, &names), ""),
     };
     // `DOWN 1/2`: its last check has passed.
     let why = match last.state.strip_prefix("DOWN ").and_then(|it| it.split_once('/')) {
@@ -537,7 +537,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     found.push(Problem {
         why,
         remedy: remedy.to_owned(),
-        command: by_hand(backend, last),
+        command: manual_check(backend, last),
         since: Some(last.since(now)),
         ..problem(weight, &backend.name, what)
     });
@@ -552,7 +552,7 @@ fn overridden(backend: &Backend, server: &Server, now: Timestamp) -> Option<Prob
     let what = records().map(control::overrides::Override::origin).collect::<Vec<_>>().join("; ");
     Some(Problem {
         why: records().flat_map(|it| it.schedule(now)).collect::<Vec<_>>().join(", "),
-        command: format!("standfast server enable {}", word(&record.target.to_string())),
+        command: format!("standfast server enable {}", shell_word(&record.target.to_string())),
         since: Some(record.at),
         ..problem(Weight::Intended, &name, what)
     })
@@ -590,21 +590,23 @@ fn withdrawn_server(backend: &Backend, server: &Server, now: Timestamp) -> Optio
 /// or their names do not resolve.
 fn withdrawn(backend: &Backend) -> Option<Problem> {
     let first = backend.servers.first().filter(|_| backend.state == "DOWN")?;
-    let nameless = backend.servers.iter().find(|it| it.state.contains("resolution"));
-    let is_asked = backend.failures.iter().any(|it| it.ended == "SC" && it.last < NOW);
+    let unresolved = backend.servers.iter().find(|it| it.state.contains("resolution"));
+    let has_clients =
+        backend.failures.iter().any(|it| it.ended == "SC" && it.last < RECENT_SECONDS);
     // A spare backend may be in this state for months.
-    let weight = if nameless.is_some() || is_asked { Weight::Outage } else { Weight::Intended };
-    let server = nameless.unwrap_or(first);
+    let weight =
+        if unresolved.is_some() || has_clients { Weight::Outage } else { Weight::Intended };
+    let server = unresolved.unwrap_or(first);
     Some(Problem {
         why: format!("{} is {}, weight {}", server.name, server.state, server.weight),
-        remedy: TURNED_AWAY.to_owned(),
+        remedy: CLIENTS_REJECTED.to_owned(),
         command: format!("standfast explain {}", backend.name),
         ..problem(weight, &backend.name, "no server is available")
     })
 }
 
 /// A command that repeats a server's health check manually.
-fn by_hand(backend: &Backend, server: &Server) -> String {
+fn manual_check(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
         // The port may be open although the check fails, and the check's request is not published.
         _ if ["External", "Agent", "Layer7"].iter().any(|it| server.check.starts_with(it)) => {
@@ -622,14 +624,14 @@ mod tests {
 
     use super::*;
 
-    fn told(status: &Status) -> Vec<(Weight, String)> {
-        let told =
+    fn reported(status: &Status) -> Vec<(Weight, String)> {
+        let reported =
             |problem: Problem| (problem.weight, format!("{}: {}", problem.subject, problem.what));
-        of(status, Timestamp::default()).into_iter().map(told).collect()
+        of(status, Timestamp::default()).into_iter().map(reported).collect()
     }
 
     #[test]
-    fn a_reversed_tracker_that_is_down_lowers_nothing() {
+    fn reversed_tracker_that_is_down_is_not_reported() {
         for reverse in [false, true] {
             let term = serde_json::json!({"kind": "", "name": "", "state": "down", "adds": 0});
             let term = serde_json::from_value(term).unwrap();
@@ -641,13 +643,13 @@ mod tests {
             });
             let trackers = vec![Tracker { state: "down".into(), ..Tracker::default() }];
             let snapshot = Snapshot { instances: vec![instance], trackers, ..Snapshot::default() };
-            let told = told(&Status { failover: Some(snapshot), ..Status::default() });
-            assert_eq!(told.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
+            let reported = reported(&Status { failover: Some(snapshot), ..Status::default() });
+            assert_eq!(reported.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
         }
     }
 
     #[test]
-    fn a_proxy_is_missed_unless_it_was_stopped_or_the_machine_has_booted() {
+    fn proxy_is_lost_unless_it_was_stopped_or_the_machine_rebooted() {
         let now = Timestamp::default();
         let entry = |role: &str, boot: &str, kind: &str| Entry {
             number: 1,
@@ -666,14 +668,14 @@ mod tests {
                 String::new(),
             )),
         };
-        let is_missed = |proxies, boot, kind| {
+        let is_lost = |proxies, boot, kind| {
             let past = [entry(journal::PROXY, boot, kind), entry("failover", "this", "started")];
             of_lost_proxy(&Status { proxies, ..Status::default() }, &past).is_some()
         };
-        assert!(is_missed(vec![], "this", "started"));
-        assert!(!is_missed(vec![], "this", STOPPED));
-        assert!(!is_missed(vec![], "earlier", "started"));
-        assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
+        assert!(is_lost(vec![], "this", "started"));
+        assert!(!is_lost(vec![], "this", STOPPED));
+        assert!(!is_lost(vec![], "earlier", "started"));
+        assert!(!is_lost(vec![ProxyStatus::default()], "this", "started"));
         let past = [DIED, STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
         assert!(of_lost_proxy(&Status::default(), &past).is_some());
 
@@ -687,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_a_problem_from_its_end_on() {
+    fn certificate_is_a_problem_from_its_expiry_time() {
         let served = [-1, 100, 101]
             .map(|until| ServedCertificate { path: format!("{until}.pem").into(), until });
         let found = of_certificates(&served, Timestamp::from_micros(100_000_000));
@@ -696,7 +698,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_has_passed_is_no_reason_to_be_down() {
+    fn recovering_server_reports_its_passed_checks() {
         let server = Server { name: "a".into(), state: "DOWN 1/2".into(), ..Server::default() };
         let web = Backend { servers: vec![server], ..Backend::default() };
         let mut found = Vec::new();
@@ -736,7 +738,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_notice_comes_first() {
+    fn outages_come_first() {
         let server = |name: &str, state: &str| Server {
             name: name.into(),
             state: state.into(),
@@ -762,15 +764,15 @@ mod tests {
             (Degraded, "web: 1 of 2 servers is down: b".to_owned()),
             (Intended, "spare: no server is available".to_owned()),
         ];
-        assert_eq!(told(&Status { proxies, ..Status::default() }), expected);
+        assert_eq!(reported(&Status { proxies, ..Status::default() }), expected);
     }
 
     #[test]
-    fn an_open_port_says_nothing_of_an_external_check() {
+    fn port_test_is_suggested_only_for_layer_4_checks() {
         let command = |check: &str| {
             let address = "192.0.2.7:80".into();
             let server = Server { address, check: check.into(), ..Server::default() };
-            by_hand(&Backend { name: "db".into(), ..Backend::default() }, &server)
+            manual_check(&Backend { name: "db".into(), ..Backend::default() }, &server)
         };
         assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
         assert_eq!(command("Layer7 wrong status"), "standfast explain db");
@@ -788,19 +790,19 @@ mod tests {
 
     #[test]
     fn a_peers_link_is_down_after_a_grace_period() {
-        let told = |down_for, stopping| {
+        let reported = |down_for, stopping| {
             let (section, name) = ("pair".to_owned(), "lb2".to_owned());
             let peers = vec![PeerLink { section, name, down_for, ..PeerLink::default() }];
             let proxies = vec![ProxyStatus { peers, stopping, ..ProxyStatus::default() }];
-            let told = told(&Status { proxies, ..Status::default() });
-            told.contains(&(Degraded, "peers pair: the link to peer lb2 is down".to_owned()))
+            let reported = reported(&Status { proxies, ..Status::default() });
+            reported.contains(&(Degraded, "peers pair: the link to peer lb2 is down".to_owned()))
         };
-        assert!(told(Some(5), false));
-        assert!(!told(None, false) && !told(Some(4), false) && !told(Some(5), true));
+        assert!(reported(Some(5), false));
+        assert!(!reported(None, false) && !reported(Some(4), false) && !reported(Some(5), true));
     }
 
     #[test]
-    fn a_drained_server_is_no_fault() {
+    fn drained_server_is_an_intended_state() {
         let real = |name: &str, state, order| RealServer {
             name: name.into(),
             state,
@@ -817,6 +819,6 @@ mod tests {
         let ipvs = Ipvs { available: true, ..Ipvs::default() };
         let balancing = Balancing { ipvs, virtual_servers: vec![web], ..Balancing::default() };
         let status = Status { balancing: Some(balancing), ..Status::default() };
-        assert_eq!(told(&status), [(Intended, "web: a is drained".to_owned())]);
+        assert_eq!(reported(&status), [(Intended, "web: a is drained".to_owned())]);
     }
 }

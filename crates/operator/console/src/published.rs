@@ -51,7 +51,7 @@ pub(crate) async fn complete(console: &Console, status: &Status, node: &mut Node
 
 /// The overrides in effect. `None`: there is no group, or the store cannot be read in time.
 async fn overrides(console: &Console) -> Option<Vec<String>> {
-    if console.way.borrow().nodes.is_empty() {
+    if console.node_client.borrow().nodes.is_empty() {
         return None;
     }
     let state = timeout(FILES_TIMEOUT, crate::replica::state(console)).await.ok()?.ok()?;
@@ -89,7 +89,7 @@ pub(crate) fn serving(status: &Status) -> Serving {
 
 /// The keyed digests of all proxies. `None`: there is no group or no proxy, or one does not respond in time.
 async fn digests(console: &Console, status: &Status) -> Option<Digests> {
-    let has_group = !console.way.borrow().nodes.is_empty();
+    let has_group = !console.node_client.borrow().nodes.is_empty();
     if !has_group || status.proxies.iter().any(|it| it.silent) {
         return None;
     }
@@ -103,13 +103,13 @@ async fn digests(console: &Console, status: &Status) -> Option<Digests> {
         };
         (Key::new(secret.bytes()), is_known_to_readers)
     };
-    let mut kept = console.overview.published.digests.lock().await;
-    let (proxies, keyed) = &mut *kept;
+    let mut cached = console.overview.published.digests.lock().await;
+    let (proxies, keyed) = &mut *cached;
     let known: Vec<Digest> = proxies.iter().map(|it| it.total).collect();
     let options = options(status, without_passwords);
     let request = ProxyRequest::Digests { options, known: known.clone() };
     let mut latest = Vec::new();
-    for (reply, _) in console.link.ask_proxies(&request).await {
+    for (reply, _) in console.link.query_proxies(&request).await {
         match reply? {
             ProxyReply::Digests(Some(digests)) => latest.push(digests),
             ProxyReply::Digests(None) => {}

@@ -44,7 +44,8 @@ pub(crate) async fn respond(
     }
     let query = Query { since, frontend, backend, server, status, path };
     let is_node = matches!(client, Client::Node { .. });
-    let others = if is_local || is_node { Vec::new() } else { console.way.borrow().others() };
+    let others =
+        if is_local || is_node { Vec::new() } else { console.node_client.borrow().others() };
     let report = collect(console, &query, right, others, &[]).await;
     match report.refusal() {
         Some(reason) if !is_node => Err(Problem::new(400, reason)),
@@ -54,7 +55,7 @@ pub(crate) async fn respond(
 
 /// The requests of all nodes.
 pub(crate) async fn of_group(console: &Console, query: &Query, right: Right) -> Report {
-    let others = console.way.borrow().others();
+    let others = console.node_client.borrow().others();
     collect(console, query, right, others, &[]).await
 }
 
@@ -67,7 +68,7 @@ pub(crate) async fn for_page(
 ) -> Report {
     let query = Query::last(span.unwrap_or(PAGE_WINDOW), overrides::now());
     let right = if may_change { Right::Change } else { Right::Read };
-    let others = console.way.borrow().others();
+    let others = console.node_client.borrow().others();
     collect(console, &query, right, others, known).await
 }
 
@@ -82,11 +83,11 @@ async fn collect(
     let start = |address| {
         let node = known.iter().find(|it| it.address == Some(address));
         let silent = node.and_then(|it| it.silent.clone());
-        let (way, query) = (console.way.borrow().clone(), query.clone());
+        let (node_client, query) = (console.node_client.borrow().clone(), query.clone());
         let task = spawn_local(async move {
             match silent {
                 Some(reason) => Err(reason),
-                None => of_other_node(&way, address, query).await.map_err(describe),
+                None => of_other_node(&node_client, address, query).await.map_err(describe),
             }
         });
         (address, node, task)
@@ -122,7 +123,7 @@ async fn of_this_node(console: &Console, query: &Query, known: Option<&Node>) ->
         (None, None) => servers::name(replica::state(console).await.ok().as_deref()),
     };
     let request = ProxyRequest::Recent { query: query.clone() };
-    let replies = console.link.ask_proxies_within(&request, PROXY_TIMEOUT).await;
+    let replies = console.link.query_proxies_within(&request, PROXY_TIMEOUT).await;
     let replies = replies.into_iter().map(|(reply, _)| reply);
     let mut report = Report::of_node(name, query, replies, overrides::now());
     report.nodes.iter_mut().for_each(|it| it.id = Some(console.peers.id().to_owned()));
@@ -131,22 +132,24 @@ async fn of_this_node(console: &Console, query: &Query, known: Option<&Node>) ->
 
 /// If the node's clock is far off, the query is repeated with the window converted to that clock.
 async fn of_other_node(
-    way: &QuerySettings,
+    node_client: &QuerySettings,
     address: IpAddr,
     mut query: Query,
 ) -> Result<Report, CallError> {
-    let ask = async |query: &Query| {
+    let fetch = async |query: &Query| {
         let parameters = query.parameters(|text| Encoded(text).to_string());
         let target = format!("/v1/requests/recent?{parameters}");
-        way.call::<Report>(address, Call { timeout: NODE_TIMEOUT, ..Call::get(&target) }).await
+        node_client
+            .call::<Report>(address, Call { timeout: NODE_TIMEOUT, ..Call::get(&target) })
+            .await
     };
-    let report = ask(&query).await?;
+    let report = fetch(&query).await?;
     let ahead = report.until.micros.wrapping_sub(overrides::now().micros).cast_signed();
     if (ahead as f64 / 1e6).abs() < CLOCK_TOLERANCE {
         return Ok(report);
     }
     query.since.micros = query.start().micros.saturating_add_signed(ahead);
-    let mut report = ask(&query).await?;
+    let mut report = fetch(&query).await?;
     report.shift(ahead.saturating_neg());
     Ok(report)
 }

@@ -18,7 +18,7 @@ use crate::daemon::BALANCER;
 use crate::role::Console;
 
 /// How long the state is used without reading the store, which SNMP and the balancer also write.
-const FRESH: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(5);
 /// Time for the balancer to put a change into effect.
 const BALANCER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The privileged process ends after this time without a request.
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     /// Whether the console must keep running, for a delivery or for the journal entry of an expiry.
-    pub(crate) fn has_work(&self) -> bool {
+    pub(crate) fn has_pending_work(&self) -> bool {
         self.undelivered.borrow().is_some() || self.next_expiry().is_some()
     }
 
@@ -77,10 +77,10 @@ impl Replica {
     }
 }
 
-/// The state of the store, at most [`FRESH`] old.
+/// The state of the store, at most [`MAX_AGE`] old.
 pub(crate) async fn state(console: &Console) -> Result<Rc<State>, Failure> {
     let known = console.replica.state.borrow().clone();
-    match known.filter(|(read, _)| read.elapsed() < FRESH) {
+    match known.filter(|(read, _)| read.elapsed() < MAX_AGE) {
         Some((_, state)) => Ok(state),
         None => Ok(apply(console, &Change::Read).await?.state),
     }
@@ -88,7 +88,7 @@ pub(crate) async fn state(console: &Console) -> Result<Rc<State>, Failure> {
 
 /// Changes the store, and puts the result into effect. It completes even if the client disconnects.
 pub(crate) async fn change(console: &Rc<Console>, change: Change) -> Result<Applied, Failure> {
-    console.overview.forget_differences();
+    console.overview.reset_differences();
     let console = Rc::clone(console);
     let task = tokio::task::spawn_local(async move { apply(&console, &change).await });
     task.await.map_err(failure)?
@@ -97,7 +97,7 @@ pub(crate) async fn change(console: &Rc<Console>, change: Change) -> Result<Appl
 async fn apply(console: &Console, change: &Change) -> Result<Applied, Failure> {
     let replica = &console.replica;
     let mut process = replica.process.lock().await;
-    let began = Instant::now();
+    let started = Instant::now();
     let response = timeout(change.timeout(), request(console, &mut process, change)).await;
     replica.used.set(Some(Instant::now()));
     replica.changed.notify_one();
@@ -112,7 +112,7 @@ async fn apply(console: &Console, change: &Change) -> Result<Applied, Failure> {
             replica.state.take();
         }
     })?);
-    let before = replica.state.replace(Some((began, Rc::clone(&state))));
+    let before = replica.state.replace(Some((started, Rc::clone(&state))));
     if before.is_none_or(|(_, before)| before.set != state.set) {
         console.peers.sync_soon();
     }

@@ -113,14 +113,14 @@ pub(crate) struct Response {
     /// The media type.
     pub(crate) kind: &'static str,
     /// Additional headers.
-    pub(crate) fields: Vec<(&'static str, String)>,
+    pub(crate) headers: Vec<(&'static str, String)>,
     /// Shared, because many clients may get the same body.
     pub(crate) body: Rc<Vec<u8>>,
 }
 
 impl Response {
     pub(crate) fn new(status: u16, kind: &'static str, body: Rc<Vec<u8>>) -> Self {
-        Self { status, kind, fields: Vec::new(), body }
+        Self { status, kind, headers: Vec::new(), body }
     }
 
     /// A response with a JSON body.
@@ -159,15 +159,15 @@ impl Problem {
 
 impl From<Problem> for Response {
     fn from(problem: Problem) -> Self {
-        let mut answer = Self::json(problem.status, &problem);
+        let mut response = Self::json(problem.status, &problem);
         if problem.status == 401 {
-            answer.fields.push(("www-authenticate", "Bearer".to_owned()));
+            response.headers.push(("www-authenticate", "Bearer".to_owned()));
         }
         if problem.status == 503 {
-            answer.fields.push(("retry-after", "1".to_owned()));
+            response.headers.push(("retry-after", "1".to_owned()));
         }
-        answer.fields.extend(problem.allow.map(|methods| ("allow", methods)));
-        answer
+        response.headers.extend(problem.allow.map(|methods| ("allow", methods)));
+        response
     }
 }
 
@@ -184,32 +184,32 @@ mod tests {
 
     #[test]
     fn paths_and_queries_are_decoded() {
-        let asked =
+        let parsed =
             request("/v1/instances/VI%5F1%2Fa+b%zz?name=%5B10.0.0.2%5D%3Atcp%3A80&after=a+b");
-        assert_eq!(asked.path(), ["v1", "instances", "VI_1/a+b%zz"]);
-        let [name, after, none] = asked.parameters(["name", "after", "other"]).unwrap();
+        assert_eq!(parsed.path(), ["v1", "instances", "VI_1/a+b%zz"]);
+        let [name, after, none] = parsed.parameters(["name", "after", "other"]).unwrap();
         assert_eq!(name.as_deref(), Some("[10.0.0.2]:tcp:80"));
         assert_eq!((after.as_deref(), none), (Some("a b"), None));
-        let problem = asked.parameters(["name"]).unwrap_err();
+        let problem = parsed.parameters(["name"]).unwrap_err();
         assert_eq!((problem.status, problem.error.as_str()), (400, "unknown parameter `after`"));
     }
 
     #[test]
-    fn a_body_has_to_be_json_and_to_say_so() {
+    fn body_must_be_json_with_its_content_type() {
         #[derive(Debug, PartialEq, serde::Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Wanted {
+        struct Options {
             #[serde(default)]
             dry_run: bool,
         }
-        let mut asked = request("/v1/reload");
-        assert_eq!(asked.json::<Wanted>().unwrap(), Wanted { dry_run: false });
-        asked.body = br#"{"dry_run":true}"#.to_vec();
-        assert_eq!(asked.json::<Wanted>().unwrap_err().status, 415);
-        asked.head.add(b"content-type", b"application/json; charset=utf-8");
-        assert_eq!(asked.json::<Wanted>().unwrap(), Wanted { dry_run: true });
-        asked.body = br#"{"dry":true}"#.to_vec();
-        let problem = asked.json::<Wanted>().unwrap_err();
+        let mut parsed = request("/v1/reload");
+        assert_eq!(parsed.json::<Options>().unwrap(), Options { dry_run: false });
+        parsed.body = br#"{"dry_run":true}"#.to_vec();
+        assert_eq!(parsed.json::<Options>().unwrap_err().status, 415);
+        parsed.head.add(b"content-type", b"application/json; charset=utf-8");
+        assert_eq!(parsed.json::<Options>().unwrap(), Options { dry_run: true });
+        parsed.body = br#"{"dry":true}"#.to_vec();
+        let problem = parsed.json::<Options>().unwrap_err();
         assert!(problem.status == 400 && problem.error.contains("`dry`"), "{problem:?}");
     }
 }

@@ -18,7 +18,7 @@ use crate::role::Console;
 use crate::server::Connection;
 
 /// Batches queued between the proxies and a client. A slower client misses requests, which the proxy counts.
-const QUEUE: usize = 4;
+const QUEUE_LENGTH: usize = 4;
 /// The interval between scans for new proxies, such as the successor after a restart.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Long, because a user may have paused the terminal to read.
@@ -39,13 +39,13 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
             "values",
         ])?;
     let slower_than_ms = slower.map(|text| text.parse()).transpose();
-    let wrong = |_| Problem::new(400, "`slower_than_ms` must be a number of milliseconds");
+    let invalid = |_| Problem::new(400, "`slower_than_ms` must be a number of milliseconds");
     let values = match values.as_deref() {
         None | Some("false") => false,
         Some("true") => true,
         Some(_) => return Err(Problem::new(400, "`values` must be true or false")),
     };
-    let slower_than_ms = slower_than_ms.map_err(wrong)?;
+    let slower_than_ms = slower_than_ms.map_err(invalid)?;
     Ok(Choice {
         frontend,
         backend,
@@ -64,7 +64,7 @@ pub(crate) struct Tail {
     choice: Choice,
     /// The proxies that have started to stream.
     open: Vec<RequestStream>,
-    place: FollowerSlot,
+    slot: FollowerSlot,
 }
 
 /// A proxy that streams requests: its process ID, and the connection to it.
@@ -76,12 +76,12 @@ impl Tail {
         client: Client,
         choice: Choice,
     ) -> Result<Self, Problem> {
-        let place = FollowerSlot::take(console, client)?;
+        let slot = FollowerSlot::take(console, client)?;
         let open = connect(console, &choice, &[]).await?;
         if open.is_empty() {
             return Err(Problem::new(404, "no proxy managed by Standfast is running here"));
         }
-        Ok(Self { choice, open, place })
+        Ok(Self { choice, open, slot })
     }
 }
 
@@ -93,7 +93,7 @@ async fn connect(
 ) -> Result<Vec<RequestStream>, Problem> {
     let (mut found, mut refused) = (Vec::new(), None);
     let request = ProxyRequest::Requests { choice: choice.clone() };
-    for (reply, connection) in console.link.ask_proxies(&request).await {
+    for (reply, connection) in console.link.query_proxies(&request).await {
         match reply {
             Some(ProxyReply::Requests(batch)) if !known.contains(&batch.pid) => {
                 found.push((batch.pid, connection));
@@ -119,10 +119,10 @@ pub(crate) async fn stream(
     console: &Rc<Console>,
     tail: Tail,
 ) -> io::Result<()> {
-    let Tail { choice, open, place: _place } = tail;
-    let (sender, batches) = channel(QUEUE);
+    let Tail { choice, open, slot: _slot } = tail;
+    let (sender, batches) = channel(QUEUE_LENGTH);
     tokio::task::spawn_local(follow(Rc::clone(console), choice, open, sender));
-    events::begin(client).await?;
+    events::write_stream_head(client).await?;
     let text =
         |batch: Batch| format!("data: {}\n\n", serde_json::to_string(&batch).unwrap_or_default());
     events::relay(client, batches, WRITE_TIMEOUT, text).await
@@ -141,7 +141,7 @@ async fn follow(
             known.borrow_mut().push(pid);
             let (known, to) = (Rc::clone(&known), to.clone());
             tokio::task::spawn_local(async move {
-                pass_on(connection, to).await;
+                forward(connection, to).await;
                 known.borrow_mut().retain(|it| *it != pid);
             });
         }
@@ -149,12 +149,12 @@ async fn follow(
             () = sleep(RESCAN_INTERVAL) => {}
             () = to.closed() => return,
         }
-        let told = known.borrow().clone();
-        open = connect(&console, &choice, &told).await.unwrap_or_default();
+        let streaming = known.borrow().clone();
+        open = connect(&console, &choice, &streaming).await.unwrap_or_default();
     }
 }
 
-async fn pass_on(mut proxy: ProxyConnection, to: Sender<Batch>) {
+async fn forward(mut proxy: ProxyConnection, to: Sender<Batch>) {
     loop {
         let reply = tokio::select! {
             reply = proxy.reply_by(ProxyReply::parse) => reply,

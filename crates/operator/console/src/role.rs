@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::daemon::Link;
-use crate::history::Recent;
+use crate::history::JournalCache;
 use crate::neighbours::QuerySettings;
 use crate::overview::Overview;
 use crate::peers::{self, Peers};
@@ -31,7 +31,7 @@ use crate::settings;
 use crate::transport::ClientTls;
 
 /// The process exits after this time without a connection.
-const IDLE: Duration = Duration::from_secs(180);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The state that all connections and tasks share.
 pub(crate) struct Console {
@@ -42,7 +42,7 @@ pub(crate) struct Console {
     /// Whether TCP clients must use TLS.
     pub(crate) tls: RefCell<ClientTls>,
     /// How other nodes are queried.
-    pub(crate) way: RefCell<QuerySettings>,
+    pub(crate) node_client: RefCell<QuerySettings>,
     /// The data of the status page that the daemon's status lacks.
     pub(crate) overview: Overview,
     /// This node's overrides.
@@ -52,11 +52,11 @@ pub(crate) struct Console {
     /// Held while a server command is checked and stored.
     pub(crate) commands: Mutex<()>,
     /// The latest journal entries.
-    pub(crate) recent: Recent,
+    pub(crate) journal: JournalCache,
     /// The daemon's user, who has the same rights as root.
     pub(crate) owner: u32,
     /// The open connections.
-    pub(crate) served: Connections,
+    pub(crate) connections: Connections,
     /// Numbers of clients that follow events: on the unix socket, and over TCP.
     pub(crate) followers: [Rc<Cell<usize>>; 2],
 }
@@ -76,7 +76,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     let is_in_group = settings::is_in_group(&settings);
     let console = Rc::new(Console {
         link,
-        way: RefCell::new(settings::for_queries(&settings)),
+        node_client: RefCell::new(settings::for_queries(&settings)),
         tls: RefCell::new(settings::client_tls(&settings)),
         tokens: RefCell::new(settings.tokens),
         new_tokens: Notify::new(),
@@ -84,9 +84,9 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
         replica: Replica::default(),
         peers: Peers::default(),
         commands: Mutex::default(),
-        recent: Recent::default(),
+        journal: JournalCache::default(),
         owner,
-        served: Connections::default(),
+        connections: Connections::default(),
         followers: Default::default(),
     });
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -99,32 +99,32 @@ fn read_settings(configuration: &File) -> io::Result<ApiSettings> {
 }
 
 async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io::Result<()> {
-    let orders = Readiness::new(frame.channel())?;
+    let commands_ready = Readiness::new(frame.channel())?;
     let signals = Readiness::new(frame.signals())?;
     let mut listeners = listen(&frame, console);
     tokio::task::spawn_local(replica::maintain(Rc::clone(console)));
     peers::start(console, is_in_group);
     // The start is not logged, because the process starts and exits with its clients.
     frame.send(&FromRole::Ready);
-    let mut idle_at = Instant::now() + IDLE;
+    let mut idle_at = Instant::now() + IDLE_TIMEOUT;
     loop {
         tokio::select! {
-            ready = orders.readable() => ready?,
+            ready = commands_ready.readable() => ready?,
             ready = signals.readable() => ready?,
             () = sleep_until(idle_at) => {
                 // Clients that connect from now on wait for the next process.
-                if console.served.none_since(IDLE) && !console.peers.is_group() && !console.replica.has_work() {
+                if console.connections.is_idle_for(IDLE_TIMEOUT) && !console.peers.is_group() && !console.replica.has_pending_work() {
                     return Ok(());
                 }
-                idle_at = Instant::now() + IDLE;
+                idle_at = Instant::now() + IDLE_TIMEOUT;
             }
         }
-        while let Some(order) = frame.next_command() {
-            match order {
+        while let Some(command) = frame.next_command() {
+            match command {
                 RoleCommand::Stop | RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = read_settings(&configuration).map(|settings| {
-                        *console.way.borrow_mut() = settings::for_queries(&settings);
+                        *console.node_client.borrow_mut() = settings::for_queries(&settings);
                         peers::start(console, settings::is_in_group(&settings));
                         *console.tls.borrow_mut() = settings::client_tls(&settings);
                         *console.tokens.borrow_mut() = settings.tokens;

@@ -120,7 +120,7 @@ impl Route {
 }
 
 /// The result of handling a request.
-pub(crate) enum Reaction {
+pub(crate) enum Outcome {
     Response(Response),
     /// A stream of events, until the client disconnects.
     Follow(Follower),
@@ -129,10 +129,10 @@ pub(crate) enum Reaction {
 }
 
 /// Handles a request, and turns an error into a response.
-pub(crate) async fn react(console: &Rc<Console>, client: Client, request: &Request) -> Reaction {
-    carry_out(console, client, request).await.unwrap_or_else(|problem| {
+pub(crate) async fn handle(console: &Rc<Console>, client: Client, request: &Request) -> Outcome {
+    dispatch(console, client, request).await.unwrap_or_else(|problem| {
         let is_page = request.head.path() == b"/";
-        Reaction::Response(if is_page {
+        Outcome::Response(if is_page {
             overview::refusal(request, problem)
         } else {
             problem.into()
@@ -147,11 +147,11 @@ fn route<'p>(
 ) -> Result<(&'static Route, &'p str), Problem> {
     // HEAD is GET without the body.
     let method = if method == b"HEAD" { b"GET" } else { method };
-    let fitting = || ROUTES.iter().filter_map(|route| Some((route, route.named(path)?)));
-    if let Some((route, name)) = fitting().find(|(route, _)| route.0.as_bytes() == method) {
+    let matching = || ROUTES.iter().filter_map(|route| Some((route, route.named(path)?)));
+    if let Some((route, name)) = matching().find(|(route, _)| route.0.as_bytes() == method) {
         return Ok((route, name.unwrap_or_default()));
     }
-    let methods: Vec<&str> = fitting().map(|(route, _)| route.0).collect();
+    let methods: Vec<&str> = matching().map(|(route, _)| route.0).collect();
     if methods.is_empty() {
         return Err(Problem::new(404, format!("there is no /{}", path.join("/")))
             .hint("/v1/openapi.json lists every path"));
@@ -162,29 +162,29 @@ fn route<'p>(
     Err(Problem { allow: Some(methods), ..problem })
 }
 
-async fn carry_out(
+async fn dispatch(
     console: &Rc<Console>,
     client: Client,
     request: &Request,
-) -> Result<Reaction, Problem> {
+) -> Result<Outcome, Problem> {
     let path = request.path();
     let (&Route(_, _, needed, endpoint), name) = route(request.head.method(), &path)?;
     access::check(needed, client, &request.head, &console.tokens.borrow())?;
     let link = &console.link;
-    let answer = match endpoint {
+    let response = match endpoint {
         Endpoint::Health => {
             let [instance] = request.parameters(["instance"])?;
             let tokens = console.tokens.borrow().clone();
-            let tells = access::right(client, &request.head, &tokens)? >= Right::Read;
+            let shows_problems = access::right(client, &request.head, &tokens)? >= Right::Read;
             let problems = match instance {
                 Some(name) => health::of_instance((*link.routers().await?).as_ref(), &name),
                 None => health::of_node(&link.status().await?.status),
             };
-            health::answer(problems, tells)
+            health::response(problems, shows_problems)
         }
         Endpoint::Status => {
             let [] = request.parameters([])?;
-            link.status().await?.answer()
+            link.status().await?.response()
         }
         Endpoint::PrivateStatus => {
             let [] = request.parameters([])?;
@@ -192,14 +192,14 @@ async fn carry_out(
         }
         Endpoint::Instances => {
             let [] = request.parameters([])?;
-            let seen = link.status().await?;
-            let instances = seen.status.failover.as_ref().map_or(&[][..], |all| &all.instances);
+            let cached = link.status().await?;
+            let instances = cached.status.failover.as_ref().map_or(&[][..], |all| &all.instances);
             Response::json(200, &Instances { instances })
         }
         Endpoint::Instance => {
             let [] = request.parameters([])?;
-            let seen = link.status().await?;
-            match seen.status.find(name) {
+            let cached = link.status().await?;
+            match cached.status.find(name) {
                 Ok(Found::Instance(found)) => Response::json(200, found),
                 Ok(_) => return Err(Problem::new(404, format!("{name} is not a vrrp_instance"))),
                 Err(reason) => return Err(Problem::new(404, reason)),
@@ -222,11 +222,11 @@ async fn carry_out(
                          server of the proxy",
                 )
             })?;
-            let seen = link.status().await?;
-            match seen.status.find(&name) {
+            let cached = link.status().await?;
+            match cached.status.find(&name) {
                 Ok(found) => Response::json(200, &found),
                 Err(reason) => {
-                    let named = Named::among(&seen.status.proxies, &name);
+                    let named = Named::among(&cached.status.proxies, &name);
                     let mut named = named.ok_or_else(|| Problem::new(404, reason))?;
                     let right = access::right(client, &request.head, &console.tokens.borrow())?;
                     let query = named.recent_query(&name, overrides::now());
@@ -241,10 +241,10 @@ async fn carry_out(
         }
         Endpoint::Events => {
             let [name, after] = request.parameters(["name", "after"])?;
-            let again = request.head.get(b"last-event-id").map(String::from_utf8_lossy);
-            let after = again.map(Cow::into_owned).or(after);
+            let last_event_id = request.head.get(b"last-event-id").map(String::from_utf8_lossy);
+            let after = last_event_id.map(Cow::into_owned).or(after);
             let filter = filter(console, name.as_deref()).await?;
-            return Follower::new(console, client, filter, after.as_deref()).map(Reaction::Follow);
+            return Follower::new(console, client, filter, after.as_deref()).map(Outcome::Follow);
         }
         Endpoint::Requests => {
             let choice = requests::choice(request)?;
@@ -255,15 +255,16 @@ async fn carry_out(
                 let reason = "`values`, `condition` and a `path` with parameters can reveal secrets that clients send";
                 return Err(Problem::new(403, reason).hint("use sudo, or the token from api_token"));
             }
-            return Ok(Reaction::Tail(Box::new(Tail::new(console, client, choice).await?)));
+            return Ok(Outcome::Tail(Box::new(Tail::new(console, client, choice).await?)));
         }
         Endpoint::RecentRequests => {
             let right = access::right(client, &request.head, &console.tokens.borrow())?;
             Response::json(200, &recent::respond(console, client, right, request).await?)
         }
         Endpoint::Timeline => {
-            let (neighbours, way) = (&console.overview.neighbours, console.way.borrow().clone());
-            Response::json(200, &history::timeline(link, neighbours, &way, request).await?)
+            let (neighbours, node_client) =
+                (&console.overview.neighbours, console.node_client.borrow().clone());
+            Response::json(200, &history::timeline(link, neighbours, &node_client, request).await?)
         }
         Endpoint::Journal => {
             let excerpt = history::excerpt(link, history::wanted(request)?).await?;
@@ -273,8 +274,8 @@ async fn carry_out(
             let [] = request.parameters([])?;
             let mut configuration: Configuration =
                 link.supervisor(SupervisorRequest::Configuration).await?;
-            let answers = link.ask_proxies(&ProxyRequest::Configuration).await.into_iter();
-            configuration.proxies.extend(answers.filter_map(|(reply, _)| match reply {
+            let replies = link.query_proxies(&ProxyRequest::Configuration).await.into_iter();
+            configuration.proxies.extend(replies.filter_map(|(reply, _)| match reply {
                 Some(ProxyReply::Configuration(it)) => Some(it),
                 _ => None,
             }));
@@ -316,7 +317,7 @@ async fn carry_out(
         Endpoint::RetryIpvs => {
             let [] = request.parameters([])?;
             let Empty {} = request.json()?;
-            done(link.order(BALANCER, &ServerRequest::Retry, &request.by).await?)
+            done(link.command(BALANCER, &ServerRequest::Retry, &request.by).await?)
         }
         Endpoint::Log => {
             let [] = request.parameters([])?;
@@ -335,11 +336,11 @@ async fn carry_out(
         Endpoint::Metrics => {
             let [] = request.parameters([])?;
             let deadline = tokio::time::Instant::now() + metrics::TIMEOUT;
-            let seen = link.status().await?;
-            let nodes = overview::nodes_without_history(console, &seen.status);
+            let cached = link.status().await?;
+            let nodes = overview::nodes_without_history(console, &cached.status);
             let nodes = tokio::time::timeout_at(deadline, nodes).await.unwrap_or_default();
-            let text = metrics::text(&seen.status, &nodes);
-            Response::new(200, metrics::KIND, Rc::new(text.into_bytes()))
+            let text = metrics::text(&cached.status, &nodes);
+            Response::new(200, metrics::CONTENT_TYPE, Rc::new(text.into_bytes()))
         }
         Endpoint::Description => {
             let [] = request.parameters([])?;
@@ -351,8 +352,8 @@ async fn carry_out(
         }
         Endpoint::Nodes => {
             let [] = request.parameters([])?;
-            let seen = link.status().await?;
-            Response::json(200, &overview::nodes(console, &seen.status).await)
+            let cached = link.status().await?;
+            Response::json(200, &overview::nodes(console, &cached.status).await)
         }
         Endpoint::Page => {
             let tokens = console.tokens.borrow().clone();
@@ -361,7 +362,7 @@ async fn carry_out(
         }
         Endpoint::PageFile => overview::file(name)?,
     };
-    Ok(Reaction::Response(answer))
+    Ok(Outcome::Response(response))
 }
 
 /// A request body without fields.
@@ -430,20 +431,20 @@ async fn all_servers(console: &Rc<Console>, request: &Request) -> Result<AllServ
 /// The filter for the events of a name.
 async fn filter(console: &Console, name: Option<&str>) -> Result<Filter, Problem> {
     let Some(name) = name else { return Ok(Filter::default()) };
-    let seen = console.link.status().await?;
-    let filter = Filter::of(name, seen.status.balancing.as_ref());
-    let groups = seen.status.failover.iter().flat_map(|snapshot| &snapshot.groups);
-    let backends = seen.status.proxies.iter().flat_map(|proxy| &proxy.backends);
+    let cached = console.link.status().await?;
+    let filter = Filter::of(name, cached.status.balancing.as_ref());
+    let groups = cached.status.failover.iter().flat_map(|snapshot| &snapshot.groups);
+    let backends = cached.status.proxies.iter().flat_map(|proxy| &proxy.backends);
     let is_known = filter.has_servers()
         || backends.into_iter().any(|it| {
             let server = name.strip_prefix(&format!("{}/", it.name)).unwrap_or(name);
             it.name == name || it.servers.iter().any(|s| s.name == server)
         })
         || groups.into_iter().any(|group| group.name == name)
-        || seen.status.find(name).is_ok();
+        || cached.status.find(name).is_ok();
     // A removed server may still have stored events.
-    if !is_known && !stored(console).await?.iter().any(|event| filter.wants(&event.record)) {
-        let reason = seen.status.find(name).err().unwrap_or_default();
+    if !is_known && !stored(console).await?.iter().any(|event| filter.matches(&event.record)) {
+        let reason = cached.status.find(name).err().unwrap_or_default();
         return Err(Problem::new(404, reason));
     }
     Ok(filter)
@@ -452,7 +453,7 @@ async fn filter(console: &Console, name: Option<&str>) -> Result<Filter, Problem
 async fn stored_of(console: &Console, name: Option<&str>) -> Result<History, Problem> {
     let filter = filter(console, name).await?;
     let mut events = stored(console).await?;
-    events.retain(|event| filter.wants(&event.record));
+    events.retain(|event| filter.matches(&event.record));
     Ok(History { events })
 }
 
@@ -483,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_leads_to_its_endpoint_and_its_name() {
+    fn path_selects_endpoint_and_name() {
         let named = |endpoint, name: &str| (endpoint, name.to_owned());
         assert_eq!(find("GET", "/v1/status").unwrap(), named(Endpoint::Status, ""));
         assert_eq!(find("HEAD", "/v1/status").unwrap(), named(Endpoint::Status, ""));
@@ -498,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn the_description_has_these_paths() {
+    fn openapi_description_lists_exactly_these_routes() {
         let text: serde_json::Value = serde_json::from_str(DESCRIPTION).unwrap();
         let mut described = Vec::new();
         for (path, methods) in text["paths"].as_object().unwrap() {

@@ -19,21 +19,21 @@ use crate::node_client::MAX_MESSAGE;
 use crate::node_tls::Access;
 use crate::request::{Problem, Request, Response};
 use crate::role::Console;
-use crate::routes::{self, Reaction};
+use crate::routes::{self, Outcome};
 use crate::slots::Slots;
 use crate::transport::{self, Opened, Stream};
 use crate::{events, requests};
 
 /// Time for a request to arrive, from its first byte.
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection waits for its next request.
-const WAITING: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for a client to accept [`WRITE_CHUNK`] bytes.
-pub(crate) const WRITING: Duration = Duration::from_secs(10);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a refused client may continue to send.
-const LINGERING: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes that are written at once.
-const PIECE: usize = 64 << 10;
+const WRITE_CHUNK: usize = 64 << 10;
 /// Maximum length of a body. The longest command has the names of two servers.
 const MAX_BODY: usize = 16 << 10;
 
@@ -55,7 +55,7 @@ impl Default for Connections {
 
 impl Connections {
     /// Whether no client has been connected for this time.
-    pub(crate) fn none_since(&self, time: Duration) -> bool {
+    pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
         let is_empty = self.local.borrow().is_empty() && self.remote.borrow().is_empty();
         is_empty && self.last.get().elapsed() >= time
     }
@@ -78,8 +78,8 @@ struct SlotGuard {
 impl SlotGuard {
     /// Takes a slot, and closes the connection that it evicts. Returns `None` if there is no slot.
     fn take(console: &Rc<Console>, client: Client, from: Option<IpAddr>) -> Option<Self> {
-        let (number, gives_way) = console.served.of(client).take(from)?;
-        if let Some(other) = gives_way {
+        let (number, evicted) = console.connections.of(client).take(from)?;
+        if let Some(other) = evicted {
             other.abort();
         }
         Some(Self { console: Rc::clone(console), client, number })
@@ -89,11 +89,11 @@ impl SlotGuard {
     fn spawn(self, serve: impl AsyncFnOnce(Self) -> io::Result<()> + 'static) {
         let (console, client, number) = (Rc::clone(&self.console), self.client, self.number);
         let task = tokio::task::spawn_local(async move { serve(self).await });
-        console.served.of(client).set_end(number, task.abort_handle());
+        console.connections.of(client).set_handle(number, task.abort_handle());
     }
 
-    fn set_asks(&self, asks: bool) {
-        self.console.served.of(self.client).set_asks(self.number, asks);
+    fn set_busy(&self, is_busy: bool) {
+        self.console.connections.of(self.client).set_busy(self.number, is_busy);
     }
 
     /// The current right of a request from this client.
@@ -122,8 +122,8 @@ impl SlotGuard {
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
-        self.console.served.of(self.client).leave(self.number);
-        self.console.served.last.set(Instant::now());
+        self.console.connections.of(self.client).release(self.number);
+        self.console.connections.last.set(Instant::now());
     }
 }
 
@@ -189,30 +189,32 @@ fn busy() -> Problem {
 
 async fn serve_remote(stream: TcpStream, from: IpAddr, mut slot: SlotGuard) -> io::Result<()> {
     // A client may connect ahead of time. It gets the settings that are active when it starts.
-    timeout(WAITING, transport::starts_tls(&stream)).await??;
+    timeout(KEEP_ALIVE_TIMEOUT, transport::starts_tls(&stream)).await??;
     let tls = slot.console.tls.borrow().clone();
-    let tokens = slot.console.way.borrow().tokens.clone();
+    let tokens = slot.console.node_client.borrow().tokens.clone();
     let by = format!("an API client at {from}");
-    let mut connection = match timeout(REQUEST, transport::open(stream, &tls, &tokens)).await?? {
-        Opened::Plain(stream) => {
-            Connection { is_plain_tcp: true, ..Connection::new(Box::new(stream), by) }
-        }
-        Opened::Tls(stream) => Connection::new(stream, by),
-        Opened::Node(stream, access) => {
-            slot.client = Client::Node { access };
-            slot.set_asks(true);
-            let is_allowed = || slot.console.way.borrow().tokens.of(access) == tokens.of(access);
-            let mut connection = Connection::new(stream, format!("the node at {from}"));
-            return slot.while_allowed(is_allowed, connection.serve(&slot)).await;
-        }
-    };
+    let mut connection =
+        match timeout(REQUEST_TIMEOUT, transport::open(stream, &tls, &tokens)).await?? {
+            Opened::Plain(stream) => {
+                Connection { is_plain_tcp: true, ..Connection::new(Box::new(stream), by) }
+            }
+            Opened::Tls(stream) => Connection::new(stream, by),
+            Opened::Node(stream, access) => {
+                slot.client = Client::Node { access };
+                slot.set_busy(true);
+                let is_allowed =
+                    || slot.console.node_client.borrow().tokens.of(access) == tokens.of(access);
+                let mut connection = Connection::new(stream, format!("the node at {from}"));
+                return slot.while_allowed(is_allowed, connection.serve(&slot)).await;
+            }
+        };
     connection.serve(&slot).await
 }
 
 /// Refuses a client for which there is no slot. A TLS client gets no response: a node would take plain HTTP for the
 /// response of an old version.
 async fn refuse_remote(stream: TcpStream, problem: Problem) -> io::Result<()> {
-    if let Ok(Ok(true)) = timeout(LINGERING, transport::starts_tls(&stream)).await {
+    if let Ok(Ok(true)) = timeout(LINGER_TIMEOUT, transport::starts_tls(&stream)).await {
         return Ok(());
     }
     Connection::new(Box::new(stream), String::new()).refuse(problem).await
@@ -229,20 +231,20 @@ pub(crate) struct Connection {
 }
 
 /// Why no request could be read.
-enum Missing {
+enum ReadError {
     /// The client has disconnected.
-    Gone,
+    Disconnected,
     /// The client gets this error, and the connection is closed.
     Refused(Problem),
 }
 
-impl From<io::Error> for Missing {
+impl From<io::Error> for ReadError {
     fn from(_: io::Error) -> Self {
-        Self::Gone
+        Self::Disconnected
     }
 }
 
-impl From<Malformed> for Missing {
+impl From<Malformed> for ReadError {
     fn from(error: Malformed) -> Self {
         let problem = Problem::new(error.status, format!("invalid request: {error}"));
         Self::Refused(problem.hint("use HTTP/1.1"))
@@ -254,16 +256,18 @@ impl Connection {
         Self { stream, is_plain_tcp: false, by, input: Vec::new() }
     }
 
-    async fn serve(&mut self, seat: &SlotGuard) -> io::Result<()> {
-        let console = &seat.console;
+    async fn serve(&mut self, slot: &SlotGuard) -> io::Result<()> {
+        let console = &slot.console;
         let mut is_first = true;
-        let is_node = matches!(seat.client, Client::Node { .. });
-        let max_body = match seat.client {
+        let is_node = matches!(slot.client, Client::Node { .. });
+        let max_body = match slot.client {
             Client::Node { access: Access::Write } => MAX_MESSAGE,
             _ => MAX_BODY,
         };
         loop {
-            if self.input.is_empty() && !matches!(timeout(WAITING, self.more()).await, Ok(Ok(()))) {
+            if self.input.is_empty()
+                && !matches!(timeout(KEEP_ALIVE_TIMEOUT, self.read_more()).await, Ok(Ok(())))
+            {
                 return Ok(());
             }
             // Checked for each request, because a reload can turn TLS on.
@@ -271,23 +275,24 @@ impl Connection {
             if let Some(problem) = refusal {
                 return self.refuse(problem).await;
             }
-            let read = timeout(REQUEST, self.request(max_body)).await.unwrap_or_else(|_| {
-                let problem = Problem::new(408, "timed out waiting for the request");
-                Err(Missing::Refused(problem))
-            });
+            let read =
+                timeout(REQUEST_TIMEOUT, self.request(max_body)).await.unwrap_or_else(|_| {
+                    let problem = Problem::new(408, "timed out waiting for the request");
+                    Err(ReadError::Refused(problem))
+                });
             let (mut request, keep_alive) = match read {
                 Ok(request) => request,
-                Err(Missing::Gone) => return Ok(()),
-                Err(Missing::Refused(problem)) => return self.refuse(problem).await,
+                Err(ReadError::Disconnected) => return Ok(()),
+                Err(ReadError::Refused(problem)) => return self.refuse(problem).await,
             };
             // A node authenticates for each request, so a replaced token stops working at once.
             let keep_alive = keep_alive && !is_node;
-            access::identify(seat.client, &mut request, &console.tokens.borrow());
+            access::identify(slot.client, &mut request, &console.tokens.borrow());
             // The client gave up while this process was stalled and has reported a failure, so the command must not
             // run.
             if matches!(request.head.method(), b"POST" | b"PUT") && self.stream.has_hung_up() {
                 // Other clients must not be able to fill the log.
-                if matches!(seat.client, Client::Local { is_owner: true }) {
+                if matches!(slot.client, Client::Local { is_owner: true }) {
                     log::warn!("command not executed: {} disconnected while waiting", self.by);
                 }
                 return Ok(());
@@ -295,26 +300,26 @@ impl Connection {
             // Health checks need no token, so an anonymous client that pipelines requests would always be busy: only
             // its first request counts. A wrong token is refused without delay.
             let is_known =
-                matches!(seat.client, Client::Local { .. }) || request.head.has(b"authorization");
-            seat.set_asks(std::mem::take(&mut is_first) || is_known);
-            let right = seat.right(&request.head);
-            let is_allowed = || seat.right(&request.head) >= right;
-            let reaction = routes::react(console, seat.client, &request).await;
+                matches!(slot.client, Client::Local { .. }) || request.head.has(b"authorization");
+            slot.set_busy(std::mem::take(&mut is_first) || is_known);
+            let right = slot.right(&request.head);
+            let is_allowed = || slot.right(&request.head) >= right;
+            let outcome = routes::handle(console, slot.client, &request).await;
             // A client that does not read its response can be evicted too. Streaming clients have their own limit.
-            seat.set_asks(!matches!(reaction, Reaction::Response(_)));
-            match reaction {
-                Reaction::Response(answer) => {
+            slot.set_busy(!matches!(outcome, Outcome::Response(_)));
+            match outcome {
+                Outcome::Response(response) => {
                     let is_head = request.head.method() == b"HEAD";
-                    self.write(&answer, keep_alive, is_head).await?;
+                    self.write(&response, keep_alive, is_head).await?;
                 }
-                Reaction::Follow(follower) => {
+                Outcome::Follow(follower) => {
                     let stream = events::stream(self, console, follower);
-                    seat.while_allowed(is_allowed, stream).await?;
+                    slot.while_allowed(is_allowed, stream).await?;
                     break;
                 }
-                Reaction::Tail(tail) => {
+                Outcome::Tail(tail) => {
                     let stream = requests::stream(self, console, *tail);
-                    seat.while_allowed(is_allowed, stream).await?;
+                    slot.while_allowed(is_allowed, stream).await?;
                     break;
                 }
             }
@@ -322,46 +327,46 @@ impl Connection {
                 break;
             }
         }
-        timeout(WRITING, self.stream.shutdown()).await?
+        timeout(WRITE_TIMEOUT, self.stream.shutdown()).await?
     }
 
     /// Waits for more input.
-    async fn more(&mut self) -> io::Result<()> {
-        let mut piece = [0; 4096];
-        match self.stream.read(&mut piece).await? {
+    async fn read_more(&mut self) -> io::Result<()> {
+        let mut chunk = [0; 4096];
+        match self.stream.read(&mut chunk).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             length => {
-                self.input.extend_from_slice(&piece[..length]);
+                self.input.extend_from_slice(&chunk[..length]);
                 Ok(())
             }
         }
     }
 
     /// Reads a request. Returns whether another one may follow.
-    async fn request(&mut self, max_body: usize) -> Result<(Request, bool), Missing> {
+    async fn request(&mut self, max_body: usize) -> Result<(Request, bool), ReadError> {
         let mut head = Head::default();
         let parsed = loop {
             match parse_request(&self.input, &mut head, &Limits::default(), false)? {
                 Some(parsed) => break parsed,
-                None => self.more().await?,
+                None => self.read_more().await?,
             }
         };
         self.input.drain(..parsed.length);
         if parsed.expects_continue {
-            self.put(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
+            self.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
         }
         let (mut framed, mut body) = (Body::new(parsed.framing), Vec::new());
         while !framed.is_done() {
             if self.input.is_empty() {
-                self.more().await?;
+                self.read_more().await?;
             }
-            let piece = framed.advance(&self.input)?;
-            body.extend_from_slice(&self.input[piece.data]);
-            self.input.drain(..piece.consumed);
+            let chunk = framed.advance(&self.input)?;
+            body.extend_from_slice(&self.input[chunk.data]);
+            self.input.drain(..chunk.consumed);
             if body.len() > max_body {
                 let problem =
                     Problem::new(413, format!("the request body exceeds {max_body} bytes"));
-                return Err(Missing::Refused(problem));
+                return Err(ReadError::Refused(problem));
             }
         }
         let request = Request { head, body, by: self.by.clone(), ..Request::default() };
@@ -371,64 +376,64 @@ impl Connection {
     /// Sends an error for a request that was not read completely, and closes the connection.
     async fn refuse(&mut self, problem: Problem) -> io::Result<()> {
         self.write(&problem.into(), false, false).await?;
-        timeout(WRITING, self.stream.shutdown()).await??;
+        timeout(WRITE_TIMEOUT, self.stream.shutdown()).await??;
         // Closing with unread input resets the connection, and the response may be lost.
         let mut rest = [0; 4096];
-        let read_on = async {
+        let discard = async {
             for _ in 0..MAX_BODY {
                 if !matches!(self.stream.read(&mut rest).await, Ok(1..)) {
                     break;
                 }
             }
         };
-        let _ = timeout(LINGERING, read_on).await;
+        let _ = timeout(LINGER_TIMEOUT, discard).await;
         Ok(())
     }
 
     async fn write(
         &mut self,
-        answer: &Response,
+        response: &Response,
         keep_alive: bool,
         is_head: bool,
     ) -> io::Result<()> {
-        let mut head = Head::response(answer.status, reason(answer.status), Version::Http11);
-        head.add(b"content-type", answer.kind.as_bytes());
-        head.add(b"content-length", answer.body.len().to_string().as_bytes());
+        let mut head = Head::response(response.status, reason(response.status), Version::Http11);
+        head.add(b"content-type", response.kind.as_bytes());
+        head.add(b"content-length", response.body.len().to_string().as_bytes());
         head.add(b"cache-control", b"no-store");
-        for (name, value) in &answer.fields {
+        for (name, value) in &response.headers {
             head.add(name.as_bytes(), value.as_bytes());
         }
         if !keep_alive {
             head.add(b"connection", b"close");
         }
-        let body = if is_head { &[][..] } else { &answer.body };
+        let body = if is_head { &[][..] } else { &response.body };
         // A small response fits into one packet.
-        let (first, rest) = body.split_at(body.len().min(PIECE));
+        let (first, rest) = body.split_at(body.len().min(WRITE_CHUNK));
         let mut text = Vec::with_capacity(first.len() + 512);
         write_head(&head, &mut text);
         text.extend_from_slice(first);
-        self.put(&text).await?;
+        self.write_all(&text).await?;
         drop(text);
-        for piece in rest.chunks(PIECE) {
-            self.put(piece).await?;
+        for chunk in rest.chunks(WRITE_CHUNK) {
+            self.write_all(chunk).await?;
         }
         Ok(())
     }
 
     /// Writes the head of a response.
-    pub(crate) async fn begin(&mut self, head: &Head) -> io::Result<()> {
+    pub(crate) async fn write_head(&mut self, head: &Head) -> io::Result<()> {
         let mut text = Vec::new();
         write_head(head, &mut text);
-        self.put(&text).await
+        self.write_all(&text).await
     }
 
     /// Writes bytes within [`WRITE_TIMEOUT`].
-    pub(crate) async fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.put_within(bytes, WRITING).await
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_within(bytes, WRITE_TIMEOUT).await
     }
 
     /// Writes bytes within `time`.
-    pub(crate) async fn put_within(&mut self, bytes: &[u8], time: Duration) -> io::Result<()> {
+    pub(crate) async fn write_within(&mut self, bytes: &[u8], time: Duration) -> io::Result<()> {
         let write = async {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await

@@ -107,7 +107,7 @@ pub(crate) async fn of_this_node(
     let Query { target, connections } = query.clone();
     if !matches!(target, Some(Target::RealServer { .. })) && state.is_none_or(|it| it.has_proxies) {
         let request = ProxyRequest::Servers { target: target.clone() };
-        for (reply, _) in console.link.ask_proxies_within(&request, LIST_TIMEOUT).await {
+        for (reply, _) in console.link.query_proxies_within(&request, LIST_TIMEOUT).await {
             match reply {
                 Some(ProxyReply::Servers(servers)) => node.servers.extend(servers),
                 Some(ProxyReply::Error(reason)) => {
@@ -156,20 +156,20 @@ pub(crate) async fn run(
     let state = state.map_err(unstored)?;
 
     // Two commands must not each leave the other's server as the last one.
-    let turn = console.commands.lock().await;
+    let guard = console.commands.lock().await;
     nodes.insert(0, of_this_node(console, Some(&state), &query).await);
     let state = console.replica.known().unwrap_or(state);
     let plan = match intent.plan(&nodes, &state.set, &request.by, overrides::now()) {
         Ok(plan) => plan,
         Err(refusal) => {
-            drop(turn);
+            drop(guard);
             return Err(explain(console, refusal, &nodes[0]).await);
         }
     };
     let record = plan.records.last().cloned();
     let applied = replica::change(console, Change::Issue(plan.records)).await.map_err(unstored)?;
-    drop(turn);
-    console.link.forget().await;
+    drop(guard);
+    console.link.invalidate().await;
     if let Some(record) = &record {
         log::info!("command: {} (requested by {})", describe(record), record.by);
     }
@@ -180,12 +180,12 @@ pub(crate) async fn run(
     let mut outcome = Outcome::new(plan.message + &applied.notes, nodes);
     if let (Some(stamp), Some(record), Some(now)) =
         (&applied.state.issued, &record, console.replica.known())
-        && let Some(rival) = now.set.superseding(stamp, record)
+        && let Some(newer) = now.set.superseding(stamp, record)
     {
-        let (what, by, node) = (describe(rival), &rival.by, &rival.node);
+        let (what, by, node) = (describe(newer), &newer.by, &newer.node);
         outcome.message +=
             &format!("; but it is already superseded by `{what}`, requested by {by} on {node}");
-        outcome.superseded = Some(rival.clone());
+        outcome.superseded = Some(newer.clone());
     }
     Ok(Response::json(if outcome.error.is_some() { 502 } else { 200 }, &outcome))
 }
@@ -200,7 +200,7 @@ async fn explain(console: &Console, refusal: Refusal, here: &NodeServers) -> Pro
         return refused(refusal);
     };
     if matches!(console.link.roles.connect(BALANCER).await, Ok(None)) {
-        return console.link.absence(BALANCER).await;
+        return console.link.absence_error(BALANCER).await;
     }
     find_real_servers(console, virtual_server, real_server)
         .await
@@ -214,9 +214,9 @@ pub(crate) async fn find_real_servers(
     virtual_server: &str,
     real_server: &str,
 ) -> Result<(), Problem> {
-    let seen = console.link.status().await?;
+    let cached = console.link.status().await?;
     // Without a balancer the request itself fails with the reason.
-    let Some(balancing) = &seen.status.balancing else { return Ok(()) };
+    let Some(balancing) = &cached.status.balancing else { return Ok(()) };
     let unknown = |reason| Problem::new(404, reason);
     let servers = balancing.virtual_servers_called(virtual_server).map_err(unknown)?;
     let mut found = servers.iter().map(|server| server.real_servers_called(real_server));

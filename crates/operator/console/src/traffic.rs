@@ -10,9 +10,9 @@ use control::overview::{Node, Rates, ServiceRate, Traffic};
 use sorting::Arrange as _;
 
 /// Readings that are closer than this many seconds give the previous rates.
-const SHORTEST: f64 = 0.5;
+const MIN_INTERVAL: f64 = 0.5;
 /// An average over more seconds does not describe the present. Without its script, the page reloads every 10 s.
-pub(crate) const LONGEST: f64 = 15.0;
+pub(crate) const MAX_INTERVAL: f64 = 15.0;
 /// The number of services whose rates a node publishes.
 const SERVICES: usize = 20;
 
@@ -45,7 +45,7 @@ impl Meter {
             *self = Self::default();
             return None;
         }
-        let is_recent = |last: &Reading| last.time <= now && last.time.until(now) < SHORTEST;
+        let is_recent = |last: &Reading| last.time <= now && last.time.until(now) < MIN_INTERVAL;
         if !self.last.as_ref().is_some_and(is_recent) {
             let reading = Reading::of(status, now);
             self.rates = self.last.as_ref().and_then(|last| reading.rates_since(last));
@@ -89,7 +89,7 @@ impl Reading {
     /// `None` if the readings are far apart, a proxy did not respond, or counters were reset in between.
     fn rates_since(&self, earlier: &Self) -> Option<Rates> {
         let seconds = earlier.time.until(self.time);
-        if !(SHORTEST..=LONGEST).contains(&seconds)
+        if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&seconds)
             || self.pids != earlier.pids
             || self.pids.contains(&0)
         {

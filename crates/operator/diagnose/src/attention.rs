@@ -11,7 +11,7 @@ use sorting::Arrange as _;
 const TWO_MASTERS: &str = "two nodes are MASTER";
 
 /// A tracked object is flapping if it changes this often in ten minutes.
-const FLAPS: usize = 4;
+const FLAP_CHANGES: usize = 4;
 /// The least time without a change that ends flapping, in seconds.
 const STEADY: f64 = 60.0;
 
@@ -45,16 +45,16 @@ fn own(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     barriers(instance, &mut found);
     splits(instance, snapshot.time, &mut found);
     silent(instance, snapshot.time, &mut found);
-    held_back(instance, &mut found);
-    cut_off(instance, snapshot, &mut found);
-    taken_away(instance, snapshot.time, &mut found);
+    blocked_preemption(instance, &mut found);
+    isolated_member(instance, snapshot, &mut found);
+    removed_by_others(instance, snapshot.time, &mut found);
     let flaps = |tracker: &&Tracker| {
         let mut terms = instance.priority.terms.iter();
-        tracker.changes.len() >= FLAPS
+        tracker.changes.len() >= FLAP_CHANGES
             && terms.any(|term| (&term.kind, &term.name) == (&tracker.kind, &tracker.name))
     };
     found.extend(snapshot.trackers.iter().filter(flaps).map(|it| flapping(it, snapshot.time)));
-    equals(instance, snapshot, &mut found);
+    equal_priorities(instance, snapshot, &mut found);
     found
 }
 
@@ -71,14 +71,14 @@ fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
             .to_owned(),
         ..problem(Weight::Degraded, "", "this node is unfit")
     });
-    let of = |mishap: &Record| Problem {
-        remedy: mishap.hint.clone().unwrap_or_default(),
+    let of = |event: &Record| Problem {
+        remedy: event.hint.clone().unwrap_or_default(),
         why: format!(
             "{} ago; {}",
-            span(mishap.time.until(snapshot.time)),
-            mishap.cause.as_deref().unwrap_or_default()
+            span(event.time.until(snapshot.time)),
+            event.cause.as_deref().unwrap_or_default()
         ),
-        ..problem(Weight::Degraded, "", &mishap.message)
+        ..problem(Weight::Degraded, "", &event.message)
     };
     unfit.into_iter().chain(snapshot.mishaps.iter().map(of)).collect()
 }
@@ -164,7 +164,7 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
 }
 
 /// A member of a sync group that would preempt, while another member would not.
-fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
+fn blocked_preemption(instance: &Instance, found: &mut Vec<Problem>) {
     let (Some(group), Some(master)) = (&instance.group, &instance.master) else { return };
     let ours = instance.priority.effective;
     let theirs = master.priority.filter(|theirs| (1..ours).contains(theirs));
@@ -183,7 +183,7 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
 
 /// A member of a sync group that receives no adverts. On its own it would become a second MASTER, which is detected. In
 /// a group it stays BACKUP, so the broken network would show only when the group takes over.
-fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
+fn isolated_member(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let (Some(group), State::Backup, State::Master) =
         (&instance.group, instance.state, instance.wanted)
     else {
@@ -213,12 +213,13 @@ fn before(now: Timestamp, seconds: f64) -> Option<Timestamp> {
 }
 
 /// Repairs and adverts older than this many seconds are ignored.
-const LATELY: f64 = 600.0;
+const RECENT_SECONDS: f64 = 600.0;
 
 /// Addresses, routes and rules that other programs remove.
-fn taken_away(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
-    let is_it = |record: &&Record| record.kind == REMOVED && record.time.until(now) < LATELY;
-    let mut events = instance.history.iter().filter(is_it);
+fn removed_by_others(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
+    let is_removal =
+        |record: &&Record| record.kind == REMOVED && record.time.until(now) < RECENT_SECONDS;
+    let mut events = instance.history.iter().filter(is_removal);
     let Some(first) = events.next() else { return };
     let last = events.next_back().unwrap_or(first);
     let all = instance.addresses.iter().chain(&instance.routes).chain(&instance.rules);
@@ -270,14 +271,14 @@ fn flapping(tracker: &Tracker, now: Timestamp) -> Problem {
 
 /// Nodes with the same priority, of which the higher address wins. A BACKUP sends no adverts, so the MASTER never
 /// learns of a fix there. Only recent adverts count, received under the current configuration.
-fn equals(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
+fn equal_priorities(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let own = instance.priority.base;
     if instance.settings.nopreempt || own != instance.priority.effective {
         return;
     }
-    let lately = snapshot.node.config_time.until(snapshot.time).min(LATELY);
+    let max_age = snapshot.node.config_time.until(snapshot.time).min(RECENT_SECONDS);
     let is_equal = |peer: &&Peer| {
-        peer.priority == Some(own) && peer.heard_ago.is_some_and(|ago| ago <= lately)
+        peer.priority == Some(own) && peer.heard_ago.is_some_and(|ago| ago <= max_age)
     };
     let Some(peer) = instance.peers.iter().find(is_equal) else { return };
     found.push(Problem {
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_waits_for_a_slower_one_is_not_cut_off() {
+    fn member_waiting_for_a_slower_one_is_not_reported() {
         let member = |wanted, master_down| Instance {
             group: Some("G".to_owned()),
             state: State::Backup,
@@ -330,10 +331,11 @@ mod tests {
         };
         let instances = vec![member(State::Master, 3.6), member(State::Backup, 9.6)];
         let mut snapshot = Snapshot { instances, ..Snapshot::default() };
-        for (seconds, is_told) in [(9, false), (20, true)] {
+        for (seconds, is_reported) in [(9, false), (20, true)] {
             snapshot.time = Timestamp::from_micros(seconds * 1_000_000);
-            let told = all(&snapshot).iter().any(|it| it.what.starts_with("receives no adverts"));
-            assert_eq!(told, is_told, "after {seconds} s");
+            let reported =
+                all(&snapshot).iter().any(|it| it.what.starts_with("receives no adverts"));
+            assert_eq!(reported, is_reported, "after {seconds} s");
         }
     }
 }

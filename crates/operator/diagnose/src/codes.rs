@@ -14,7 +14,7 @@ findings::family! {
             "keepalived.conf has a virtual IP that no `bind` in haproxy.cfg listens on and no \
              virtual_server handles. Connections to it are refused, unless another program serves the \
              address or it is only a gateway.";
-        Nowhere = "ST0102" "bind-nowhere":
+        UnknownAddress = "ST0102" "bind-nowhere":
             "haproxy.cfg listens on an address that is neither on an interface of this machine nor a \
              virtual IP in keepalived.conf. The proxy fails to start or, with the sysctl ip_nonlocal_bind, \
              receives no traffic on it.";
@@ -26,7 +26,7 @@ findings::family! {
             "A tracked script connects to a local port that haproxy.cfg does not listen on. Unless another \
              program listens there, the check always fails, and the node stays in FAULT or keeps its \
              lowered priority.";
-        AsksMaster = "ST0105" "asks-the-virtual-ip":
+        ChecksVirtualIp = "ST0105" "asks-the-virtual-ip":
             "A tracked script connects to the virtual IP. On a BACKUP this reaches the MASTER's proxy \
              instead of the local one, so the check does not test the node that runs it and fails on all \
              nodes at once.";
@@ -41,7 +41,7 @@ findings::family! {
         NoSection = "ST0109" "no-such-section":
             "`track_proxy` names a frontend or backend that is not in haproxy.cfg. It counts as down, so \
              the node stays in FAULT or keeps its lowered priority.";
-        NobodyLeft = "ST0110" "nobody-keeps-the-address":
+        AllNodesFault = "ST0110" "nobody-keeps-the-address":
             "`track_proxy` names a backend without a weight. If its servers are down, they are down for \
              all nodes: every node enters FAULT, no node has the virtual IP, and clients get no response \
              instead of a 503. With a weight, a node whose proxy reaches the servers is preferred, and one \
@@ -51,7 +51,7 @@ findings::family! {
              If haproxy is a link to Standfast, they also match the VRRP daemon: the check never fails, \
              and the node keeps the address without a proxy. If the path is HAProxy's binary and \
              standfast-proxy.service is running, they match nothing: the check always fails.";
-        LostSticking = "ST0108" "sticking-not-shared":
+        TableNotShared = "ST0108" "sticking-not-shared":
             "Session persistence uses a stick table that only this node has. After a failover the other \
              node balances those clients again, and sessions stored on a single server are lost. A `peers` \
              section replicates the table.";

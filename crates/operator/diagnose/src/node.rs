@@ -16,10 +16,10 @@ use crate::watched::{Watched, watched};
 /// Process and service names of a proxy.
 const PROXIES: [&str; 3] = ["haproxy", "standfast", "standfast-proxy"];
 /// Accompanies each suggestion of `track_proxy`, because the files are also checked before a migration.
-const OWN_ONLY: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with the \
+const TRACK_PROXY_NOTE: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with the \
      original HAProxy it causes FAULT";
 /// Maximum number of further locations or addresses in a finding.
-const MORE: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// A loaded keepalived.conf.
 #[derive(Clone, Copy, Debug)]
@@ -73,11 +73,11 @@ pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Report {
     let has_instances = !subject.model.vrrp.is_empty() || !subject.model.announcements.is_empty();
     if subject.listeners().next().is_some() && has_instances {
         subject.unserved(&mut found);
-        subject.nowhere(&sources, &mut found);
+        subject.unknown_addresses(&sources, &mut found);
         subject.absent_on_backup(&mut found);
         subject.health(&mut found);
         subject.tracked_sections(&mut found);
-        subject.sticking(&mut found);
+        subject.stick_tables(&mut found);
     }
     Report { sources, findings: found }
 }
@@ -157,29 +157,29 @@ impl<'a> Subject<'a> {
     /// Virtual IPs without a `bind`.
     fn unserved(&self, found: &mut Vec<Finding>) {
         let is_served = |ip| self.listeners().any(|it| it.serves(ip));
-        let mut lacking: Vec<&Address> = Vec::new();
+        let mut unserved: Vec<&Address> = Vec::new();
         for address in self.addresses() {
             let ip = address.ip();
-            let is_new = lacking.iter().all(|known| known.ip() != ip);
+            let is_new = unserved.iter().all(|known| known.ip() != ip);
             if is_new && !is_link_local(ip) && !is_served(ip) && !self.is_balanced(ip) {
-                lacking.push(address);
+                unserved.push(address);
             }
         }
-        let Some((first, others)) = lacking.split_first() else { return };
+        let Some((first, others)) = unserved.split_first() else { return };
         let ip = first.ip();
         let message = match others.len() {
             0 => format!("the proxy does not listen on the virtual IP {ip}"),
             more => format!("the proxy does not listen on the virtual IP {ip} and {more} more"),
         };
         // If the proxy serves another virtual IP, this one may be a gateway or belong to another program.
-        let some = self.addresses().any(|it| is_served(it.ip()));
-        let mut finding = if some {
+        let serves_another = self.addresses().any(|it| is_served(it.ip()));
+        let mut finding = if serves_another {
             Finding::advice(Node::Unserved, message)
         } else {
             Finding::warning(Node::Unserved, message)
         };
         finding = finding.at(self.failover.span(first.span), "no `bind` uses this address");
-        for other in others.iter().take(MORE) {
+        for other in others.iter().take(MAX_LISTED) {
             finding = finding.also(self.failover.span(other.span), "nor this one");
         }
         found.push(finding.help(format!(
@@ -189,20 +189,20 @@ impl<'a> Subject<'a> {
     }
 
     /// Addresses of `bind` lines that this machine will never have.
-    fn nowhere(&self, sources: &SourceMap, found: &mut Vec<Finding>) {
+    fn unknown_addresses(&self, sources: &SourceMap, found: &mut Vec<Finding>) {
         let Some(has) = self.around.has else { return };
-        let mut told: Vec<IpAddr> = Vec::new();
+        let mut reported: Vec<IpAddr> = Vec::new();
         for Listener { bind, address } in self.listeners() {
             let ip = address.ip();
             let is_here = ip.is_unspecified() || ip.is_loopback() || has(ip) || self.is_virtual(ip);
-            if is_here || bind.transparent || told.contains(&ip) {
+            if is_here || bind.transparent || reported.contains(&ip) {
                 continue;
             }
-            told.push(ip);
-            let place = self.proxy.span(bind.span);
+            reported.push(ip);
+            let location = self.proxy.span(bind.span);
             let message = format!("{ip} is neither an address of this machine nor a virtual IP");
-            let mut finding = Finding::warning(Node::Nowhere, message)
-                .at(place, "the proxy fails to start, or receives no traffic here");
+            let mut finding = Finding::warning(Node::UnknownAddress, message)
+                .at(location, "the proxy fails to start, or receives no traffic here");
             let virtual_ips: Vec<String> = self
                 .addresses()
                 .filter(|it| it.ip().is_ipv4() == ip.is_ipv4())
@@ -210,15 +210,15 @@ impl<'a> Subject<'a> {
                 .collect();
             let written = ip.to_string();
             let near = closest(&written, virtual_ips.iter().map(String::as_str));
-            match (near, sources.text(place).find(&written)) {
+            match (near, sources.text(location).find(&written)) {
                 (Some(near), Some(at)) => {
                     finding = finding
                         .help(format!("did you mean the virtual IP {near}?"))
-                        .suggest(place.part(at, written.len()), near)
+                        .suggest(location.part(at, written.len()), near)
                         .unsure();
                 }
                 _ if !virtual_ips.is_empty() => {
-                    let all = virtual_ips.iter().take(MORE).cloned().collect::<Vec<_>>();
+                    let all = virtual_ips.iter().take(MAX_LISTED).cloned().collect::<Vec<_>>();
                     finding = finding.help(format!("virtual IPs are {}", all.join(", ")));
                 }
                 _ => {}
@@ -263,7 +263,7 @@ impl<'a> Subject<'a> {
         let mut is_watched = others;
         let mut elsewhere: Option<(Span, String, String)> = None;
         for script in &scripts {
-            let place = self.failover.span(script.script.span);
+            let location = self.failover.span(script.script.span);
             match watched(&script.script.words) {
                 None => is_watched = true,
                 Some(Watched::Program(name)) if PROXIES.contains(&name.as_str()) => {
@@ -277,18 +277,18 @@ impl<'a> Subject<'a> {
                     );
                     found.push(
                         Finding::warning(Node::WatchesFile, message)
-                            .at(place, format!("matches processes that run the file {path}"))
+                            .at(location, format!("matches processes that run the file {path}"))
                             .help("write `haproxy` without its directory, or use `track_proxy` instead of \
-                                 the script").help(OWN_ONLY),
+                                 the script").help(TRACK_PROXY_NOTE),
                     );
                 }
                 Some(Watched::Program(name) | Watched::File(name)) => {
                     let own = format!("`{}`", script.name);
-                    elsewhere = elsewhere.or(Some((place, own, name)));
+                    elsewhere = elsewhere.or(Some((location, own, name)));
                 }
                 Some(Watched::Port { ip, port }) => {
                     is_watched = true;
-                    found.extend(self.asked_port(&script.name, place, ip, port));
+                    found.extend(self.checked_port(&script.name, location, ip, port));
                 }
             }
         }
@@ -298,22 +298,22 @@ impl<'a> Subject<'a> {
             if PROXIES.contains(&name) {
                 is_watched = true;
             } else {
-                let place = self.failover.span(process.name.span);
+                let location = self.failover.span(process.name.span);
                 let own = format!("`{}`", process.name);
-                elsewhere = elsewhere.or(Some((place, own, name.to_owned())));
+                elsewhere = elsewhere.or(Some((location, own, name.to_owned())));
             }
         }
         let served = self.addresses().find(|it| self.listeners().any(|one| one.serves(it.ip())));
         match (is_watched, elsewhere, served) {
             (true, ..) | (_, _, None) => {}
-            (_, Some((place, own, name)), _) => found.push(
+            (_, Some((location, own, name)), _) => found.push(
                 Finding::warning(
                     Node::WatchesOther,
                     format!("{own} checks {name}, but the proxy is not tracked"),
                 )
-                .at(place, "haproxy.cfg is served by haproxy")
+                .at(location, "haproxy.cfg is served by haproxy")
                 .help("if the proxy dies, the node keeps the virtual IP: add `track_proxy`")
-                .help(OWN_ONLY),
+                .help(TRACK_PROXY_NOTE),
             ),
             (_, None, Some(address)) => {
                 let (who, block) = match self.moves(address.ip()) {
@@ -327,7 +327,7 @@ impl<'a> Subject<'a> {
                     )
                     .at(self.failover.span(address.span), format!("{who} does not track the proxy"))
                     .help(format!("add `track_proxy` to the {block}"))
-                    .help(OWN_ONLY),
+                    .help(TRACK_PROXY_NOTE),
                 );
             }
         }
@@ -355,7 +355,7 @@ impl<'a> Subject<'a> {
                 if kind == "backend" && tracked.weight.value == 0 && shared && may_weigh {
                     let message = format!("no node has the address while '{name}' has no server");
                     found.push(
-                        Finding::warning(Node::NobodyLeft, message)
+                        Finding::warning(Node::AllNodesFault, message)
                             .at(
                                 self.failover.span(tracked.name.span),
                                 "all nodes enter FAULT at once",
@@ -377,26 +377,26 @@ impl<'a> Subject<'a> {
     }
 
     /// Checks a script that connects to a port of this machine.
-    fn asked_port(
+    fn checked_port(
         &self,
         script: &str,
-        place: Span,
+        location: Span,
         ip: Option<IpAddr>,
         port: u16,
     ) -> Option<Finding> {
         if let Some(ip) = ip.filter(|ip| self.moves(*ip)) {
             return Some(
                 Finding::warning(
-                    Node::AsksMaster,
+                    Node::ChecksVirtualIp,
                     format!("`{script}` connects to the virtual IP {ip}"),
                 )
-                .at(place, "on a BACKUP this reaches the MASTER's proxy")
+                .at(location, "on a BACKUP this reaches the MASTER's proxy")
                 .help("`track_proxy` checks the local proxy, without a script")
-                .help(OWN_ONLY),
+                .help(TRACK_PROXY_NOTE),
             );
         }
         let local = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])];
-        let asked = match ip {
+        let target = match ip {
             Some(ip) if !ip.is_loopback() && !self.around.has.is_some_and(|has| has(ip)) => {
                 return None;
             }
@@ -404,7 +404,7 @@ impl<'a> Subject<'a> {
             None => local.to_vec(),
         };
         let opens = |it: &Listener<'_>| it.address.port() == port;
-        if self.listeners().filter(opens).any(|it| asked.iter().any(|ip| it.serves(*ip))) {
+        if self.listeners().filter(opens).any(|it| target.iter().any(|ip| it.serves(*ip))) {
             return None;
         }
         // The script may check a local backend server.
@@ -416,12 +416,12 @@ impl<'a> Subject<'a> {
         }) {
             return None;
         }
-        let asked = ip.map_or_else(|| "localhost".to_owned(), |ip| ip.to_string());
+        let target = ip.map_or_else(|| "localhost".to_owned(), |ip| ip.to_string());
         let message = format!(
-            "`{script}` connects to port {port} of {asked}, which the proxy does not listen on"
+            "`{script}` connects to port {port} of {target}, which the proxy does not listen on"
         );
         let mut finding = Finding::warning(Node::ClosedPort, message)
-            .at(place, "fails, unless another program listens there");
+            .at(location, "fails, unless another program listens there");
         if let Some(other) = self.listeners().find(opens) {
             finding = finding.also(
                 self.proxy.span(other.bind.span),
@@ -432,21 +432,21 @@ impl<'a> Subject<'a> {
     }
 
     /// Stick tables that are lost when the node fails.
-    fn sticking(&self, found: &mut Vec<Finding>) {
+    fn stick_tables(&self, found: &mut Vec<Finding>) {
         for section in self.sections() {
             let Some(rule) = section.stick_rules.first() else { continue };
             let table = rule
                 .table
                 .as_ref()
                 .map_or(Some(section), |name| self.sections().find(|it| *it.name == **name));
-            let alone = table.and_then(|it| it.stick_table.as_ref());
+            let stick_table = table.and_then(|it| it.stick_table.as_ref());
             // With a single server, clients need no table to reach it again.
-            if alone.is_none_or(|it| it.peers.is_some()) || section.servers.len() < 2 {
+            if stick_table.is_none_or(|it| it.peers.is_some()) || section.servers.len() < 2 {
                 continue;
             }
             found.push(
                 Finding::advice(
-                    Node::LostSticking,
+                    Node::TableNotShared,
                     format!("after a failover, clients of '{}' lose their server", section.name),
                 )
                 .at(self.proxy.span(rule.when.span), "the table is not replicated to the other node")

@@ -92,7 +92,7 @@ impl Pair<'_> {
         for (has, (side, lacks)) in [(&one, (self.one, &other)), (&other, (self.other, &one))] {
             for (address, bind) in has {
                 // A wildcard listener needs a counterpart only for the shared addresses.
-                let asked: Vec<SocketAddr> = match address.ip().is_unspecified() {
+                let required: Vec<SocketAddr> = match address.ip().is_unspecified() {
                     true if !self.virtual_ips.is_empty() => {
                         let same = |ip: &&IpAddr| ip.is_ipv4() == address.is_ipv4();
                         let ips = self.virtual_ips.iter().filter(same);
@@ -100,24 +100,26 @@ impl Pair<'_> {
                     }
                     _ => vec![*address],
                 };
-                let place = side.span(bind.span);
-                let Some(lacking) = asked.iter().find(|it| served(lacks, **it).is_none()) else {
-                    let twin = asked.first().and_then(|it| served(lacks, *it));
-                    if let Some(twin) = twin.filter(|it| it.tls.is_none() && bind.tls.is_some()) {
+                let location = side.span(bind.span);
+                let Some(lacking) = required.iter().find(|it| served(lacks, **it).is_none()) else {
+                    let counterpart = required.first().and_then(|it| served(lacks, *it));
+                    if let Some(counterpart) =
+                        counterpart.filter(|it| it.tls.is_none() && bind.tls.is_some())
+                    {
                         let there =
                             if std::ptr::eq(side, self.one) { self.other } else { self.one };
                         let message = format!("port {} uses TLS on one node only", address.port());
                         found.push(
                             Finding::error(Group::Encrypts, message)
-                                .at(there.span(twin.span), "without `ssl`")
-                                .also(place, "with `ssl`"),
+                                .at(there.span(counterpart.span), "without `ssl`")
+                                .also(location, "with `ssl`"),
                         );
                     }
                     continue;
                 };
                 found.push(
                     Finding::error(Group::Listens, format!("only one node listens on {lacking}"))
-                        .at(place, "missing on the other node")
+                        .at(location, "missing on the other node")
                         .help("after a failover clients are refused; write the same `bind` on all nodes"),
                 );
             }
@@ -128,24 +130,26 @@ impl Pair<'_> {
     fn sections(&self, found: &mut Vec<Finding>) {
         for (side, there) in [(self.one, self.other), (self.other, self.one)] {
             // A frontend and a backend may have the same name.
-            let twins: BTreeMap<_, _> =
+            let counterparts: BTreeMap<_, _> =
                 there.enabled().map(|it| ((&*it.name, it.kind.is_frontend()), it)).collect();
             for section in side.enabled() {
-                let twin = |is_frontend| twins.get(&(&*section.name, is_frontend));
+                let counterpart = |is_frontend| counterparts.get(&(&*section.name, is_frontend));
                 let is_frontend = section.kind.is_frontend();
-                let Some(twin) = twin(is_frontend).or_else(|| twin(!is_frontend)) else {
+                let Some(counterpart) =
+                    counterpart(is_frontend).or_else(|| counterpart(!is_frontend))
+                else {
                     let word = match section.kind {
                         Kind::Frontend => "frontend",
                         Kind::Backend => "backend",
                         Kind::Listen => "listen",
                     };
                     let message = format!("{word} '{}' exists on one node only", section.name);
-                    let place = side.span(section.span);
-                    found.push(Finding::warning(Group::Missing, message).at(place, ""));
+                    let location = side.span(section.span);
+                    found.push(Finding::warning(Group::Missing, message).at(location, ""));
                     continue;
                 };
                 if std::ptr::eq(side, self.one) {
-                    self.section(section, twin, found);
+                    self.section(section, counterpart, found);
                 }
             }
         }
@@ -170,8 +174,8 @@ impl Pair<'_> {
         let names = [one, other].map(|it| it.cookie.as_ref().map(|it| it.name.as_str()));
         if names[0] != names[1] {
             let [a, b] = [(one, names[0]), (other, names[1])].map(|(section, name)| {
-                let place = section.spans.cookie.unwrap_or(section.span);
-                (place, name.map_or("no cookie".to_owned(), |name| format!("cookie {name}")))
+                let location = section.spans.cookie.unwrap_or(section.span);
+                (location, name.map_or("no cookie".to_owned(), |name| format!("cookie {name}")))
             });
             let message = format!("clients of '{}' lose their server after a failover", one.name);
             found.push(both(Finding::warning(Group::Cookies, message), a, b));
@@ -182,22 +186,26 @@ impl Pair<'_> {
     fn client_certificates(&self, one: &Section, other: &Section, found: &mut Vec<Finding>) {
         let ports = |bind: &Bind| endpoints(bind).map(|it| it.port()).collect::<Vec<_>>();
         for (bind, tls) in one.binds.iter().filter_map(|it| Some((it, it.tls.as_deref()?))) {
-            let twins = other.binds.iter().filter(|it| ports(it) == ports(bind));
-            let mut twins: Vec<_> = twins.filter_map(|it| Some((it, it.tls.as_deref()?))).collect();
+            let counterparts = other.binds.iter().filter(|it| ports(it) == ports(bind));
+            let mut counterparts: Vec<_> =
+                counterparts.filter_map(|it| Some((it, it.tls.as_deref()?))).collect();
             // One port may have several addresses, each with its own settings.
-            if twins.iter().any(|(twin, _)| twin.endpoints == bind.endpoints) {
-                twins.retain(|(twin, _)| twin.endpoints == bind.endpoints);
+            if counterparts.iter().any(|(counterpart, _)| counterpart.endpoints == bind.endpoints) {
+                counterparts.retain(|(counterpart, _)| counterpart.endpoints == bind.endpoints);
             }
-            let differing =
-                twins.iter().map(|(twin, its)| Some((twin, verification_difference(tls, its)?)));
-            if let Some([(twin, setting), ..]) = differing.collect::<Option<Vec<_>>>().as_deref() {
+            let differing = counterparts
+                .iter()
+                .map(|(counterpart, its)| Some((counterpart, verification_difference(tls, its)?)));
+            if let Some([(counterpart, setting), ..]) =
+                differing.collect::<Option<Vec<_>>>().as_deref()
+            {
                 let message = format!(
                     "'{}' verifies client certificates differently on the other node",
                     one.name
                 );
                 found.push(
                     Finding::warning(Group::Verify, message)
-                        .at(self.other.span(twin.span), format!("{setting} differs"))
+                        .at(self.other.span(counterpart.span), format!("{setting} differs"))
                         .also(self.one.span(bind.span), "on the other node"),
                 );
             }
@@ -206,28 +214,30 @@ impl Pair<'_> {
 
     fn servers(&self, one: &Section, other: &Section, found: &mut Vec<Finding>) {
         let both = [(self.one, one, self.other, other), (self.other, other, self.one, one)];
-        for (here, list, there, twins) in both {
+        for (here, list, there, counterparts) in both {
             // Each node may prefer its local server, and use that of the other as a backup.
             let mut counted = list.servers.iter().filter(|it| !it.disabled && !it.backup);
-            let Some(server) = counted.find(|it| !has_address(twins, it)) else { continue };
-            let namesake = twins.servers.iter().find(|it| it.name == server.name);
-            let (place, text) = match namesake {
+            let Some(server) = counted.find(|it| !has_address(counterparts, it)) else { continue };
+            let namesake = counterparts.servers.iter().find(|it| it.name == server.name);
+            let (location, text) = match namesake {
                 Some(other) => (other.span, "same name, different address"),
-                None => (twins.span, "the section on the other node"),
+                None => (counterparts.span, "the section on the other node"),
             };
             let message = format!("'{}' has different servers on the other node", one.name);
             found.push(
                 Finding::warning(Group::Servers, message)
                     .at(here.span(server.span), "not on the other node")
-                    .also(there.span(place), text),
+                    .also(there.span(location), text),
             );
             break;
         }
         for server in &one.servers {
-            let Some(twin) = other.servers.iter().find(|it| it.address == server.address) else {
+            let Some(counterpart) = other.servers.iter().find(|it| it.address == server.address)
+            else {
                 continue;
             };
-            if one.cookie.is_some() && other.cookie.is_some() && twin.cookie != server.cookie {
+            if one.cookie.is_some() && other.cookie.is_some() && counterpart.cookie != server.cookie
+            {
                 let text = |it: &Server| match &it.cookie {
                     Some(value) => format!("cookie {value}"),
                     None => "no cookie".to_owned(),
@@ -238,7 +248,7 @@ impl Pair<'_> {
                 );
                 found.push(
                     Finding::warning(Group::Cookies, message)
-                        .at(self.other.span(twin.span), text(twin))
+                        .at(self.other.span(counterpart.span), text(counterpart))
                         .also(self.one.span(server.span), text(server)),
                 );
                 break;
@@ -256,10 +266,10 @@ impl Pair<'_> {
             return;
         };
         if one != other {
-            let (few, many, place, also) =
+            let (few, many, location, also) =
                 if one < other { (one, other, a, b) } else { (other, one, b, a) };
             let message = format!("one node accepts {few} connections, another {many}");
-            found.push(Finding::advice(Group::Limit, message).at(place, "").also(also, ""));
+            found.push(Finding::advice(Group::Limit, message).at(location, "").also(also, ""));
         }
     }
 }

@@ -47,11 +47,12 @@ pub(crate) fn compare(nodes: [(&Config, Shift); 2]) -> Vec<Finding> {
     let [first, second] = [&outlines[0], &outlines[1]].map(sections);
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     for (name, section) in &first {
-        let Some(twin) = second.get(name).filter(|it| !it.is_disabled() && !section.is_disabled())
+        let Some(counterpart) =
+            second.get(name).filter(|it| !it.is_disabled() && !section.is_disabled())
         else {
             continue;
         };
-        for difference in section.compare(twin) {
+        for difference in section.compare(counterpart) {
             let Some(code) = code(name, &difference) else { continue };
             let lines = difference.difference.lines();
             // A line of `defaults` is reported once.
@@ -65,7 +66,7 @@ pub(crate) fn compare(nodes: [(&Config, Shift); 2]) -> Vec<Finding> {
                 code,
                 name,
                 &difference,
-                [span(0, section.head.span), span(1, twin.head.span)],
+                [span(0, section.head.span), span(1, counterpart.head.span)],
             ));
         }
     }
@@ -134,9 +135,13 @@ fn lists(nodes: [(&Config, Shift); 2]) -> Vec<Finding> {
         .collect::<BTreeMap<_, _>>()
     });
     let finding = |(key, (digest, span)): (&(&str, bool), &(u64, Span))| {
-        let (_, twin) = other.get(key).filter(|(twin, _)| twin != digest)?;
+        let (_, counterpart) = other.get(key).filter(|(counterpart, _)| counterpart != digest)?;
         let message = format!("'{}' has different entries on the other node", key.0);
-        Some(Finding::warning(Group::Acl, message).at(*twin, "used here").also(*span, "and here"))
+        Some(
+            Finding::warning(Group::Acl, message)
+                .at(*counterpart, "used here")
+                .also(*span, "and here"),
+        )
     };
     one.iter().filter_map(finding).collect()
 }

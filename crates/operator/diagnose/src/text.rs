@@ -33,9 +33,9 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
         node.config_generation,
         local_time(node.config_time),
     );
-    let troubles = attention::all(snapshot);
-    for problem in troubles.iter().filter(|it| it.weight == Weight::Outage) {
-        trouble(&mut out, problem, snapshot.time);
+    let problems = attention::all(snapshot);
+    for problem in problems.iter().filter(|it| it.weight == Weight::Outage) {
+        write_problem(&mut out, problem, snapshot.time);
     }
     if let Some(reason) = &node.reload_refused {
         let _ = writeln!(out, "! the last reload was refused: {reason}");
@@ -48,22 +48,22 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
             out.push_str("no vrrp_instance is configured\n");
         }
     } else {
-        let width = |text: fn(&Instance) -> usize, least: usize| {
-            snapshot.instances.iter().map(text).max().unwrap_or(0).max(least)
+        let width = |text: fn(&Instance) -> usize, minimum: usize| {
+            snapshot.instances.iter().map(text).max().unwrap_or(0).max(minimum)
         };
         let name = width(|i| i.name.chars().count(), 8);
-        let place = width(|i| place(i).chars().count(), 9);
+        let interface = width(|i| interface(i).chars().count(), 9);
         let _ = writeln!(
             out,
-            "{:name$}  {:place$}  {:>4}  {:6}  {:>4}  {:>9}  MASTER NOW",
+            "{:name$}  {:interface$}  {:>4}  {:6}  {:>4}  {:>9}  MASTER NOW",
             "INSTANCE", "INTERFACE", "VRID", "STATE", "PRIO", "SINCE"
         );
         for i in &snapshot.instances {
             let _ = writeln!(
                 out,
-                "{:name$}  {:place$}  {:>4}  {:6}  {:>4}  {:>9}  {}",
+                "{:name$}  {:interface$}  {:>4}  {:6}  {:>4}  {:>9}  {}",
                 i.name,
-                self::place(i),
+                self::interface(i),
                 i.vrid,
                 i.state.word(),
                 i.priority.effective,
@@ -105,8 +105,8 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
             let _ = writeln!(out, "! {}: {} could not be set", i.name, item.text);
         }
     }
-    for problem in troubles.iter().filter(|it| it.weight != Weight::Outage) {
-        trouble(&mut out, problem, snapshot.time);
+    for problem in problems.iter().filter(|it| it.weight != Weight::Outage) {
+        write_problem(&mut out, problem, snapshot.time);
     }
     announcements::status(&mut out, snapshot);
     // A tracker without a weight appears in the FAULT line, but for a script that line lacks the reason.
@@ -181,7 +181,7 @@ pub fn explain(
     );
     for problem in attention::of(i, snapshot) {
         wrap(&mut out, "attention", &sentence(&problem, name, snapshot.time));
-        what_to_do(&mut out, &problem);
+        write_remedy(&mut out, &problem);
     }
     let mut row = |label: &str, text: &str| wrap(&mut out, label, text);
     if !i.cause.is_empty() {
@@ -224,15 +224,15 @@ pub fn explain(
             row("", &format!("down since {}: {}", local_time(it.since), it.explanation()));
         }
     }
-    let place = format!(
+    let protocol = format!(
         "VRID {} on {}, VRRPv{} over IPv{}{}",
         i.vrid,
-        place(i),
+        interface(i),
         i.version,
         i.ip_version,
         i.source.map_or(String::new(), |s| format!(", from {s}")),
     );
-    row("protocol", &place);
+    row("protocol", &protocol);
     row(
         "timers",
         &format!(
@@ -335,7 +335,7 @@ fn history<'a>(
     }
 }
 
-fn place(i: &Instance) -> String {
+fn interface(i: &Instance) -> String {
     i.interface.clone().unwrap_or_else(|| "unicast".to_owned())
 }
 
@@ -353,7 +353,7 @@ fn master_now(i: &Instance) -> String {
 }
 
 /// Writes the remedy and the command as rows of an explanation. A command that is `standfast explain` is omitted.
-pub fn what_to_do(out: &mut String, problem: &Problem) {
+pub fn write_remedy(out: &mut String, problem: &Problem) {
     let mut label = "what to do";
     if !problem.remedy.is_empty() {
         wrap(out, std::mem::take(&mut label), &problem.remedy);
@@ -381,7 +381,7 @@ pub fn sentence(problem: &Problem, name: &str, now: Timestamp) -> String {
 }
 
 /// Writes a problem for the overview.
-pub fn trouble(out: &mut String, problem: &Problem, now: Timestamp) {
+pub fn write_problem(out: &mut String, problem: &Problem, now: Timestamp) {
     paragraph(out, "! ", &sentence(problem, "", now));
     paragraph(out, "  ", &problem.remedy);
     if !problem.command.is_empty() && problem.remedy.is_empty() {
@@ -449,8 +449,8 @@ pub fn wrap(out: &mut String, label: &str, text: &str) {
 
 /// A list whose first line has the label.
 fn rows(out: &mut String, label: &str, texts: impl Iterator<Item = String>) {
-    for (place, text) in texts.enumerate() {
-        wrap(out, if place == 0 { label } else { "" }, &text);
+    for (index, text) in texts.enumerate() {
+        wrap(out, if index == 0 { label } else { "" }, &text);
     }
 }
 

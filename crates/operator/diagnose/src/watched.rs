@@ -22,13 +22,13 @@ pub enum Watched {
 pub fn watched(words: &[String]) -> Option<Watched> {
     // Splitting the joined words treats commands with and without `sh -c '…'` alike.
     let text = words.join(" ");
-    let signs =
+    let is_separator =
         |c: char| c.is_whitespace() || matches!(c, ';' | '|' | '&' | '(' | ')' | '\'' | '"' | '`');
-    let words: Vec<&str> = text.split(signs).filter(|word| !word.is_empty()).collect();
-    words.iter().enumerate().find_map(|(at, word)| look(word, &words[at + 1..]))
+    let words: Vec<&str> = text.split(is_separator).filter(|word| !word.is_empty()).collect();
+    words.iter().enumerate().find_map(|(at, word)| from_word(word, &words[at + 1..]))
 }
 
-fn look(word: &str, rest: &[&str]) -> Option<Watched> {
+fn from_word(word: &str, rest: &[&str]) -> Option<Watched> {
     let named = |name: &str| {
         let name = name.rsplit('/').next().unwrap_or(name);
         Some(Watched::Program(name.trim_end_matches(".service").to_owned()))
@@ -56,11 +56,11 @@ fn look(word: &str, rest: &[&str]) -> Option<Watched> {
             port(host, plain.next()?)
         }
         _ => {
-            if let Some(place) = word.find("/dev/tcp/") {
-                let (host, rest) = word[place + "/dev/tcp/".len()..].split_once('/')?;
+            if let Some(start) = word.find("/dev/tcp/") {
+                let (host, rest) = word[start + "/dev/tcp/".len()..].split_once('/')?;
                 return port(host, rest);
             }
-            let (plain, usual) = match word.split_once("://") {
+            let (plain, default_port) = match word.split_once("://") {
                 Some(("http", rest)) => (rest, Some("80")),
                 Some(("https", rest)) => (rest, Some("443")),
                 Some(_) => return None,
@@ -69,7 +69,7 @@ fn look(word: &str, rest: &[&str]) -> Option<Watched> {
             let authority = plain.split('/').next()?;
             match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
                 Some((name, number)) => port(name, number),
-                None => port(authority, usual?),
+                None => port(authority, default_port?),
             }
         }
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_named_by_many_commands() {
+    fn process_checks_are_recognised() {
         for line in [
             "/usr/bin/killall -0 haproxy",
             "killall -0 -q haproxy",
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_asked_in_many_ways() {
+    fn port_checks_are_recognised() {
         let local = |port| Some(Watched::Port { ip: Some([127, 0, 0, 1].into()), port });
         assert_eq!(of("nc -z 127.0.0.1 8080"), local(8080));
         assert_eq!(of("/bin/bash -c '</dev/tcp/127.0.0.1/80'"), local(80));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_of_ones_own_tells_nothing() {
+    fn custom_scripts_are_unknown() {
         for line in ["/etc/keepalived/check.sh", "/bin/true", "curl https://www.example.com/", ""] {
             assert_eq!(of(line), None, "{line}");
         }

@@ -21,19 +21,19 @@ use crate::cli::offline::FixOptions;
 /// Exit status when there are fixes that were not written.
 const NOT_WRITTEN: u8 = 1;
 /// The maximum number of passes. One fix may reveal further findings.
-const ROUNDS: usize = 10;
+const MAX_PASSES: usize = 10;
 /// Unchanged lines around each difference.
 const CONTEXT: usize = 2;
 
 /// Shows and writes the changes. `Err`: the exit status if the check should not continue.
 pub(super) fn run(
-    look: impl Fn() -> Vec<Checked>,
+    check_all: impl Fn() -> Vec<Checked>,
     texts: &Texts,
     options: FixOptions,
     colour: bool,
 ) -> Result<(), u8> {
-    let unfixed = look();
-    let originals = apply_fixes(&look, texts);
+    let unfixed = check_all();
+    let originals = apply_fixes(&check_all, texts);
     if originals.is_empty() {
         process::output::print("nothing to fix: no finding has a fix that is safe to apply\n\n");
         return Ok(());
@@ -47,7 +47,7 @@ pub(super) fn run(
                 &format!("{} will be saved as UTF-8 without a byte order mark\n\n", path.display());
         }
     }
-    shown += &effects(&unfixed, &look(), colour);
+    shown += &effects(&unfixed, &check_all(), colour);
     process::output::print(&shown);
     if options.dry_run {
         return Err(NOT_WRITTEN);
@@ -69,12 +69,15 @@ pub(super) fn run(
 }
 
 /// Applies the suggested fixes to the texts in memory. Returns the original of each text that changed.
-fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc<String>> {
+fn apply_fixes(
+    check_all: impl Fn() -> Vec<Checked>,
+    texts: &Texts,
+) -> BTreeMap<PathBuf, Arc<String>> {
     let mut originals = BTreeMap::new();
     let mut known: Vec<Vec<u8>> = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_PASSES {
         let mut plan = Plan::default();
-        for node in look() {
+        for node in check_all() {
             if let Some(file) = &node.failover {
                 plan.gather(&file.findings, &file.loaded.sources);
             }
@@ -125,11 +128,11 @@ impl Plan {
             if edits.iter().any(|it| it.span.trail != TrailId::NONE) {
                 continue;
             }
-            let place = |edit: &findings::Suggestion| {
+            let locate = |edit: &findings::Suggestion| {
                 let range = edit.span.start as usize..edit.span.end as usize;
                 (sources.file(edit.span.file).path().to_owned(), (range, edit.replacement.clone()))
             };
-            let edits: Vec<(PathBuf, Edit)> = edits.iter().map(|it| place(it)).collect();
+            let edits: Vec<(PathBuf, Edit)> = edits.iter().map(|it| locate(it)).collect();
             // The edits of a finding are applied together or not at all.
             if edits.iter().any(|(path, edit)| self.collides(path, edit)) {
                 continue;
@@ -257,23 +260,26 @@ mod tests {
         texts.keep(&path, text.into());
         let node = Node { failover: Some(path.clone()), ..Node::default() };
         let scope = Scope { elsewhere: true, config_id: Some("n1"), for_reload: false };
-        let look = || vec![check(&node, &texts, &scope)];
-        let before = look();
-        apply_fixes(look, &texts);
-        (String::from_utf8(texts.text(&path).unwrap()).unwrap(), effects(&before, &look(), false))
+        let check_all = || vec![check(&node, &texts, &scope)];
+        let before = check_all();
+        apply_fixes(check_all, &texts);
+        (
+            String::from_utf8(texts.text(&path).unwrap()).unwrap(),
+            effects(&before, &check_all(), false),
+        )
     }
 
     #[test]
-    fn a_line_that_begins_to_count_is_told() {
+    fn fix_that_changes_behaviour_is_reported() {
         let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 51\n authentication {\n \
                     auth_type PASS\n auth_pass x\n }\n virtual_ipaddress {\n 192.0.2.9\n }\n}\n";
         assert_eq!(with_effects(text).1, "");
-        let told = with_effects(&text.replace("PASS", "pass")).1;
-        assert!(told.contains("! vrrp_instance V: authentication changes"), "{told}");
+        let report = with_effects(&text.replace("PASS", "pass")).1;
+        assert!(report.contains("! vrrp_instance V: authentication changes"), "{report}");
     }
 
     #[test]
-    fn words_change_and_everything_else_stays() {
+    fn fix_keeps_comments_and_layout() {
         let text = "# lb1\nvrrp_instance  V {   ! the web\n\tinterface eth0\n    virtual_router_id 51\n  \
                     prioritty 150 # high\n    virtual_ipaddress {\n        192.0.2.9   # www\n    }\n}\n";
         let expected = text.replace("prioritty", "priority").replace("192.0.2.9", "192.0.2.9/32");
@@ -282,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_brings_to_light_is_mended_too() {
+    fn finding_revealed_by_a_fix_is_fixed_too() {
         let text = "vrrp_instance V {\n\u{a0}\u{a0}interface eth0\n\u{a0} virtual_router_id 51\n\u{a0}\u{a0}\
                     prioritty 150\n virtual_ipaddress {\n\u{a0}192.0.2.9\n }\n}\n";
         let expected = "vrrp_instance V {\n  interface eth0\n  virtual_router_id 51\n  priority 150\n \
@@ -306,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_are_left_alone() {
+    fn definitions_are_not_changed() {
         let text = "$VIP=192.0.2.9\nvrrp_instance V {\n interface eth0\n virtual_router_id 51\n \
                     virtual_ipaddress {\n $VIP\n }\n}\n";
         assert_eq!(fixed(text), text);
@@ -320,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_touch_each_other_wait_for_the_next_round() {
+    fn overlapping_edits_wait_for_the_next_pass() {
         let mut plan = Plan::default();
         let path = Path::new("/k.conf");
         plan.files.insert(path.into(), (Arc::default(), vec![(5..9, "x".into())]));

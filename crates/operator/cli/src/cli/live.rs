@@ -15,7 +15,7 @@ use inspect::terminal::Color;
 pub(crate) struct TailOptions {
     /// Summarize the failed and slow requests of all nodes since this time (15m, 2h, 02:40), and
     /// exit
-    #[arg(long, value_name = "TIME", value_parser = crate::timeline::moment)]
+    #[arg(long, value_name = "TIME", value_parser = crate::timeline::parse_time)]
     since: Option<Timestamp>,
     /// With --since: only this node
     #[arg(long, requires = "since")]

@@ -24,7 +24,7 @@ pub(crate) enum ServerAction {
     /// server of IPVS is removed when its last connection ends.
     Drain {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         /// Show the open connections, and exit when no node has one left
         #[arg(long)]
         wait: bool,
@@ -32,23 +32,23 @@ pub(crate) enum ServerAction {
         #[arg(long, value_name = "TIME", value_parser = duration)]
         deadline: Option<Duration>,
         #[command(flatten)]
-        terms: Terms,
+        options: OverrideOptions,
         #[command(flatten)]
         scope: Scope,
     },
     /// Send no traffic to a server, and stop its health checks in the proxy
     Disable {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         #[command(flatten)]
-        terms: Terms,
+        options: OverrideOptions,
         #[command(flatten)]
         scope: Scope,
     },
     /// Cancel drain, disable and weight: use the configuration and the checks again
     Enable {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         #[command(flatten)]
         scope: Scope,
     },
@@ -56,12 +56,12 @@ pub(crate) enum ServerAction {
     #[command(allow_missing_positional = true)]
     Weight {
         #[command(flatten)]
-        which: Which,
+        selection: Selection,
         /// The weight, or `default` for the configured one
         #[arg(value_parser = Weight::read)]
         weight: Weight,
         #[command(flatten)]
-        terms: Terms,
+        options: OverrideOptions,
         #[command(flatten)]
         scope: Scope,
     },
@@ -74,7 +74,7 @@ pub(crate) enum ServerAction {
 
 /// Selects servers.
 #[derive(Debug, Args)]
-pub(crate) struct Which {
+pub(crate) struct Selection {
     /// BACKEND/SERVER, IP or IP:PORT; before REAL_SERVER, a virtual server of IPVS or `all`
     pub(crate) server: String,
     /// A real server of IPVS, or `all`
@@ -83,7 +83,7 @@ pub(crate) struct Which {
 
 /// The options of a new override.
 #[derive(Debug, Default, Args)]
-pub(crate) struct Terms {
+pub(crate) struct OverrideOptions {
     /// End the override after this time (30s, 5m, 1h)
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     pub(crate) duration: Option<Duration>,
@@ -132,12 +132,16 @@ mod tests {
             ("all 198.51.100.21 5 --force", Some("198.51.100.21")),
         ] {
             let words = ["standfast", "server", "weight"].into_iter().chain(line.split(' '));
-            let Command::Server { action: ServerAction::Weight { which, weight, .. } } =
+            let Command::Server { action: ServerAction::Weight { selection, weight, .. } } =
                 Cli::try_parse_from(words).unwrap().command
             else {
                 panic!("{line}")
             };
-            assert_eq!((which.real_server.as_deref(), weight.0), (real_server, Some(5)), "{line}");
+            assert_eq!(
+                (selection.real_server.as_deref(), weight.0),
+                (real_server, Some(5)),
+                "{line}"
+            );
         }
     }
 }

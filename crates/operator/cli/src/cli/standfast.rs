@@ -11,7 +11,7 @@ use inspect::api::{Daemon, Target, duration};
 use super::live::{PlanOptions, TailOptions, TopOptions};
 use super::offline::{CheckOptions, DoctorOptions, Pages};
 use super::server::ServerAction;
-use crate::timeline::{Journals, moment};
+use crate::timeline::{Journals, parse_time};
 
 /// Keeps services available with virtual IP failover (VRRP), load balancing with health checks
 /// (IPVS) and a TCP/HTTP proxy, configured by your existing keepalived.conf and haproxy.cfg.
@@ -99,7 +99,7 @@ pub(crate) enum Command {
     ///
     /// Exit status: 0 success; 1 a result differs from what --cases expects; 2 the configuration or
     /// the request is invalid.
-    Try(Trying),
+    Try(TryOptions),
     /// Reload keepalived.conf; show the changes and the result
     ///
     /// To reload haproxy.cfg, run: systemctl reload standfast-proxy
@@ -111,7 +111,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        which: Reloaded,
+        selection: DaemonSelection,
     },
     /// Upgrade the running daemon to the installed binary, without interruption
     ///
@@ -119,7 +119,7 @@ pub(crate) enum Command {
     /// cannot run the configuration, the command fails and the old version keeps running.
     Upgrade {
         #[command(flatten)]
-        which: Reloaded,
+        selection: DaemonSelection,
     },
     /// Move an instance (and its sync group) to another node
     ///
@@ -204,10 +204,10 @@ pub(crate) enum Command {
         #[arg(long, value_name = "JOURNAL")]
         with: Vec<PathBuf>,
         /// Only events after this time: 10m, 2h, 3d, 02:40 or "2026-12-24 02:40"
-        #[arg(long, value_name = "TIME", value_parser = moment)]
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
         since: Option<Timestamp>,
         /// Only events before this time
-        #[arg(long, value_name = "TIME", value_parser = moment)]
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
         until: Option<Timestamp>,
         /// Only events of this instance, sync group or server
         #[arg(long, value_name = "NAME")]
@@ -279,7 +279,7 @@ pub(crate) enum Command {
 
 /// The options of `standfast try`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Trying {
+pub(crate) struct TryOptions {
     /// The configuration (default: /etc/haproxy/haproxy.cfg), then the request: a method, and a URL
     /// that starts with http://, https:// or tcp://
     #[arg(value_name = "FILE | METHOD | URL")]
@@ -392,7 +392,7 @@ pub(crate) struct Handover {
 
 /// The daemon to reload or upgrade.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Reloaded {
+pub(crate) struct DaemonSelection {
     /// The daemon's process ID
     #[arg(long, env = "MAINPID", hide_env_values = true)]
     pid: Option<u32>,
@@ -403,7 +403,7 @@ pub(crate) struct Reloaded {
     daemon: Daemon,
 }
 
-impl Reloaded {
+impl DaemonSelection {
     pub(crate) fn target(self) -> Target {
         match (self.pid_file, self.pid) {
             (Some(path), _) => Target::PidFile(path),

@@ -4,7 +4,7 @@ use control::Timestamp;
 use control::daemon::Status;
 use control::overview::{Problem, Weight};
 use control::proxy::{Backend, Failures, ProxyStatus, Server};
-use diagnose::text::{sentence, what_to_do, wrap};
+use diagnose::text::{sentence, wrap, write_remedy};
 
 /// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port). `None`: no proxy has it.
 pub(super) fn explain(
@@ -21,16 +21,16 @@ pub(super) fn explain(
         let problems = console::problems::of(&only, now);
         let usual = usual_failures(proxy);
         // Problems of the whole proxy are shown for each of its parts.
-        let mut tell = |head: String, names: &[String]| {
+        let mut write_part = |head: String, names: &[String]| {
             out.push_str(&head);
             out.push('\n');
-            let is_wrong = |it: &&Problem| {
+            let is_relevant = |it: &&Problem| {
                 it.weight != Weight::Intended
                     && (names.contains(&it.subject) || it.subject == console::problems::PROXY)
             };
-            for problem in problems.iter().filter(is_wrong) {
+            for problem in problems.iter().filter(is_relevant) {
                 wrap(&mut out, "attention", &sentence(problem, &names[0], now));
-                what_to_do(&mut out, problem);
+                write_remedy(&mut out, problem);
             }
             for (subject, it) in usual.iter().filter(|(subject, _)| names.contains(subject)) {
                 wrap(&mut out, "also", &format!("{subject}: {}; {}", it.what(), it.how_often()));
@@ -38,45 +38,48 @@ pub(super) fn explain(
         };
         for frontend in proxy.frontends.iter().filter(|it| it.name == name) {
             let (state, clients) = (&frontend.state, frontend.sessions);
-            tell(format!("frontend {name} is {state}, with {clients} clients"), &[name.to_owned()]);
+            write_part(
+                format!("frontend {name} is {state}, with {clients} clients"),
+                &[name.to_owned()],
+            );
         }
         for backend in &proxy.backends {
-            let whole = |server: &Server| format!("{}/{}", backend.name, server.name);
+            let full_name = |server: &Server| format!("{}/{}", backend.name, server.name);
             if backend.name == name {
                 let names: Vec<String> = [name.to_owned()]
                     .into_iter()
-                    .chain(backend.servers.iter().map(whole))
+                    .chain(backend.servers.iter().map(full_name))
                     .collect();
                 let head = format!(
                     "backend {name} is {}, with {} sessions",
                     backend.state, backend.sessions
                 );
-                tell(head, &names);
+                write_part(head, &names);
             }
             for server in &backend.servers {
                 if server.answers_to(&backend.name, name) {
                     let since = local_time(server.since(now));
                     let head = match &*server.state {
                         "no check" => {
-                            format!("{} is in use and has no health check", whole(server))
+                            format!("{} is in use and has no health check", full_name(server))
                         }
-                        state => format!("{} is {state} since {since}", whole(server)),
+                        state => format!("{} is {state} since {since}", full_name(server)),
                     };
                     let head = match server.overrides.describe(now) {
                         none if none.is_empty() => head,
                         overrides => format!("{head}: {overrides}"),
                     };
-                    tell(head, &[whole(server)]);
+                    write_part(head, &[full_name(server)]);
                 }
             }
         }
-        let asked = |backend: &&Backend| {
-            let is_it = |it: &Server| it.answers_to(&backend.name, name);
-            backend.name == name || backend.servers.iter().any(is_it)
+        let requested = |backend: &&Backend| {
+            let is_named = |it: &Server| it.answers_to(&backend.name, name);
+            backend.name == name || backend.servers.iter().any(is_named)
         };
-        for backend in proxy.backends.iter().filter(asked) {
-            for (place, server) in backend.servers.iter().enumerate() {
-                wrap(&mut out, if place == 0 { "servers" } else { "" }, &about(server, now));
+        for backend in proxy.backends.iter().filter(requested) {
+            for (index, server) in backend.servers.iter().enumerate() {
+                wrap(&mut out, if index == 0 { "servers" } else { "" }, &summary(server, now));
             }
         }
     }
@@ -102,7 +105,7 @@ fn usual_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
     found
 }
 
-fn about(server: &Server, now: Timestamp) -> String {
+fn summary(server: &Server, now: Timestamp) -> String {
     let Server { name, address, state, weight, sessions, check, output, by_hand, .. } = server;
     let check = if check.is_empty() { String::new() } else { format!("; last check: {check}") };
     let check = if output.is_empty() { check } else { format!("{check}; output: {output}") };
@@ -126,8 +129,8 @@ mod tests {
             ProxyStatus { stopping, backends: vec![app], ..ProxyStatus::default() }
         };
         let proxies = [proxy(true, "DOWN"), proxy(false, "UP")];
-        let told = explain(&proxies, "app", Timestamp::default(), &|_| String::new());
-        assert_eq!(told.as_deref(), Some("backend app is UP, with 0 sessions\n"));
+        let text = explain(&proxies, "app", Timestamp::default(), &|_| String::new());
+        assert_eq!(text.as_deref(), Some("backend app is UP, with 0 sessions\n"));
     }
 
     #[test]
@@ -141,20 +144,20 @@ mod tests {
         let servers = vec![server("a", "198.51.100.1:80"), server("b", "[2001:db8::1]:80")];
         let backends = vec![Backend { name: "app".to_owned(), servers, ..Backend::default() }];
         let proxies = [ProxyStatus { backends, ..ProxyStatus::default() }];
-        for (asked, found) in [
+        for (requested, found) in [
             ("198.51.100.1", Some("app/a")),
             ("198.51.100.1:80", Some("app/a")),
             ("2001:db8::1", Some("app/b")),
             ("198.51.100.1:81", None),
             ("web", None),
         ] {
-            let told = explain(&proxies, asked, Timestamp::default(), &|_| String::new());
-            assert_eq!(told.as_deref().and_then(|it| it.split(' ').next()), found, "{asked}");
+            let text = explain(&proxies, requested, Timestamp::default(), &|_| String::new());
+            assert_eq!(text.as_deref().and_then(|it| it.split(' ').next()), found, "{requested}");
         }
     }
 
     #[test]
-    fn rare_failures_are_told_and_need_no_attention() {
+    fn rare_failures_are_shown_without_a_warning() {
         let failures = vec![Failures {
             ended: "sQ".into(),
             count: 3,
@@ -164,7 +167,7 @@ mod tests {
         }];
         let backends = vec![Backend { name: "app".into(), failures, ..Backend::default() }];
         let proxies = [ProxyStatus { backends, ..ProxyStatus::default() }];
-        let told = explain(&proxies, "app", Timestamp::default(), &|_| String::new()).unwrap();
-        assert!(told.contains("203") && !told.contains("attention"), "{told}");
+        let text = explain(&proxies, "app", Timestamp::default(), &|_| String::new()).unwrap();
+        assert!(text.contains("203") && !text.contains("attention"), "{text}");
     }
 }

@@ -8,14 +8,19 @@ use inspect::api::encoded;
 use inspect::terminal::painted;
 use sys::logging::Local;
 
-use super::tail::{Look, request_line, time};
+use super::tail::{TailFormat, request_line, time};
 use super::{Api, Error, now, pretty, proxies};
 
 /// The number of groups that `explain` shows, and of paths in each.
 const EXPLAINED: usize = 5;
 
 /// `standfast tail --since`.
-pub(crate) fn recent(api: &Api, query: &Query, local: bool, look: Look) -> Result<String, Error> {
+pub(crate) fn recent(
+    api: &Api,
+    query: &Query,
+    local: bool,
+    format: TailFormat,
+) -> Result<String, Error> {
     let report = fetch(api, query, local)?;
     if let Some(reason) = report.refusal() {
         return Err(Error::Refused(reason.to_owned()));
@@ -23,7 +28,7 @@ pub(crate) fn recent(api: &Api, query: &Query, local: bool, look: Look) -> Resul
     if !report.has_records() {
         return Err(Error::Refused(report.gaps(&clock).join("\n")));
     }
-    if look.json { pretty(&report) } else { Ok(text(&report, look.colour, &clock)) }
+    if format.json { pretty(&report) } else { Ok(text(&report, format.colour, &clock)) }
 }
 
 /// Queries the daemon or, if none is running, the proxies.

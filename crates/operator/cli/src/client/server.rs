@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::nodes::{Nodes, Refusal, TIMEOUT};
 use super::{Error, done, pretty};
-use crate::cli::server::{Scope, ServerAction, Terms, Which};
+use crate::cli::server::{OverrideOptions, Scope, Selection, ServerAction};
 
 /// The exit status for an invalid command line.
 const USAGE: u8 = 2;
@@ -37,7 +37,7 @@ struct Finished {
 pub(crate) fn run(action: ServerAction) -> u8 {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut command = Command::default();
-    let (verb, which, terms, scope, waits) = match action {
+    let (verb, selection, options, scope, waits) = match action {
         ServerAction::List { name, scope } => {
             return finish(list::list(&Nodes::of(&scope), name.as_deref(), scope.json));
         }
@@ -46,26 +46,26 @@ pub(crate) fn run(action: ServerAction) -> u8 {
             let text = response.and_then(|it| done(it.value(&[200])?));
             return finish(text.map(|text| Finished { text, missed: None }));
         }
-        ServerAction::Drain { which, wait, deadline, terms, scope } => {
+        ServerAction::Drain { selection, wait, deadline, options, scope } => {
             command.deadline_ms = deadline.map(millis);
-            (Verb::Drain, which, terms, scope, wait)
+            (Verb::Drain, selection, options, scope, wait)
         }
-        ServerAction::Disable { which, terms, scope } => {
-            (Verb::Disable, which, terms, scope, false)
+        ServerAction::Disable { selection, options, scope } => {
+            (Verb::Disable, selection, options, scope, false)
         }
-        ServerAction::Enable { which, scope } => {
-            (Verb::Enable, which, Terms::default(), scope, false)
+        ServerAction::Enable { selection, scope } => {
+            (Verb::Enable, selection, OverrideOptions::default(), scope, false)
         }
-        ServerAction::Weight { which, weight, terms, scope } => {
+        ServerAction::Weight { selection, weight, options, scope } => {
             command.weight = weight.0;
-            (Verb::Weight, which, terms, scope, false)
+            (Verb::Weight, selection, options, scope, false)
         }
     };
     (command.for_ms, command.force, command.local) =
-        (terms.duration.map(millis), terms.force, scope.local);
-    match which {
-        Which { server, real_server: None } => command.server = Some(server),
-        Which { server, real_server } => {
+        (options.duration.map(millis), options.force, scope.local);
+    match selection {
+        Selection { server, real_server: None } => command.server = Some(server),
+        Selection { server, real_server } => {
             (command.virtual_server, command.real_server) = (Some(server), real_server);
         }
     }

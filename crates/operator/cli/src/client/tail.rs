@@ -12,7 +12,7 @@ use super::{Api, Error, proxies};
 
 /// How requests are printed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Look {
+pub(crate) struct TailFormat {
     /// One JSON value per line.
     pub(crate) json: bool,
     pub(crate) colour: bool,
@@ -22,20 +22,20 @@ pub(crate) struct Look {
 pub(crate) fn tail(
     api: &Api,
     choice: &Choice,
-    look: Look,
+    format: TailFormat,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let mut print = |batch: Batch| -> Result<(), Error> {
         let mut text = String::new();
         for passed in &batch.requests {
-            match look.json {
+            match format.json {
                 true => text.push_str(&(serde_json::to_string(passed)? + "\n")),
-                false => text.push_str(&line(passed, look.colour)),
+                false => text.push_str(&line(passed, format.colour)),
             }
         }
         match batch.missed {
             0 => {}
-            missed if look.json => text.push_str(&format!("{{\"missed\":{missed}}}\n")),
+            missed if format.json => text.push_str(&format!("{{\"missed\":{missed}}}\n")),
             missed => text.push_str(&format!(
                 "… {missed} more not shown: requests arrived faster than they could be printed\n"
             )),
@@ -107,7 +107,7 @@ pub(super) fn request_line(passed: &Passed, colour: bool) -> String {
         _ => status,
     };
     let client = passed.client.map_or("unix socket".to_owned(), |it| it.ip().to_string());
-    let asked = match (&passed.method, &passed.path) {
+    let method_and_path = match (&passed.method, &passed.path) {
         (Some(method), Some(path)) => format!("{method} {path}  "),
         _ => String::new(),
     };
@@ -118,7 +118,7 @@ pub(super) fn request_line(passed: &Passed, colour: bool) -> String {
     };
     let total = time(passed.spent.total);
     format!(
-        "{hour:02}:{minute:02}:{second:02}.{milliseconds:03}  {status}  {total:>7}  {client:<15}  {asked}{}  \
+        "{hour:02}:{minute:02}:{second:02}.{milliseconds:03}  {status}  {total:>7}  {client:<15}  {method_and_path}{}  \
          ({}{retries})\n",
         route(&passed.frontend, passed.backend.as_deref(), passed.server.as_deref()),
         phases(&passed.spent)
@@ -136,8 +136,8 @@ fn phases(spent: &Spent) -> String {
         ("transfer", transfer),
     ];
     let notable = all.iter().filter(|(_, spent)| *spent > 0 && *spent >= total / 20);
-    let told: Vec<_> = notable.map(|(name, spent)| format!("{name} {}", time(*spent))).collect();
-    if told.is_empty() { "no delay".to_owned() } else { told.join(", ") }
+    let parts: Vec<_> = notable.map(|(name, spent)| format!("{name} {}", time(*spent))).collect();
+    if parts.is_empty() { "no delay".to_owned() } else { parts.join(", ") }
 }
 
 /// Milliseconds in readable form: `345 ms`, `5.02 s`, `75 s`, `62 min`.
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_where_a_request_went_and_where_its_time() {
+    fn line_shows_route_and_timings() {
         let text = line(&request(), false);
         let (_, text) = text.split_once(":01.345  ").expect("the time");
         let rest = "GET /a?id=…  www → api/web2  (server 340 ms)\n";
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_wrong_is_told_in_words() {
+    fn abnormal_termination_is_explained() {
         let spent = Spent { server: 5000, total: 5000, ..Spent::default() };
         let late = Passed { status: Some(504), termination: "sH--".into(), spent, ..request() };
         let text = line(&Passed { retries: 1, ..late }, true);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_travels_in_a_target() {
+    fn filter_is_encoded_as_query_parameters() {
         let choice = Choice {
             client: Some("2001:db8::/32".into()),
             slower_than_ms: Some(500),

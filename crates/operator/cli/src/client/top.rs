@@ -25,15 +25,15 @@ use self::screen::{Key, Screen};
 use super::{Api, Error, pretty, proxies};
 
 /// The interval between two samples.
-const PAUSE: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Figures of this age are marked as stale. The console waits much longer for a role that hangs.
-const OLD: Duration = Duration::from_secs(3);
+const STALE_AFTER: Duration = Duration::from_secs(3);
 /// Number of samples that are kept, so that rates cover the last few seconds.
-const KEPT: usize = 6;
+const MAX_SAMPLES: usize = 6;
 
 /// The output options.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct TopFormat {
     /// Print JSON once.
     pub(crate) json: bool,
     /// Print text once.
@@ -42,31 +42,31 @@ pub(crate) struct Shown {
 }
 
 /// Shows the view until the user quits, or prints it once.
-pub(crate) fn top(api: &Api, shown: Shown) -> Result<String, Error> {
-    if !shown.json && !shown.once && screen::is_possible() {
-        return watch(api, shown.colour).map(|()| String::new());
+pub(crate) fn top(api: &Api, format: TopFormat) -> Result<String, Error> {
+    if !format.json && !format.once && screen::is_possible() {
+        return watch(api, format.colour).map(|()| String::new());
     }
-    let before = look(api)?;
-    thread::sleep(PAUSE);
-    let figures = Figures::new(&before, &look(api)?);
-    if shown.json {
+    let before = take_sample(api)?;
+    thread::sleep(SAMPLE_INTERVAL);
+    let figures = Figures::new(&before, &take_sample(api)?);
+    if format.json {
         return pretty(&figures);
     }
     let lines = View::default().lines(&figures, None);
-    Ok(lines.iter().map(|line| line.painted(shown.colour) + "\n").collect())
+    Ok(lines.iter().map(|line| line.painted(format.colour) + "\n").collect())
 }
 
 fn watch(api: &Api, colour: bool) -> Result<(), Error> {
-    let mut samples = VecDeque::from([look(api)?]);
+    let mut samples = VecDeque::from([take_sample(api)?]);
     let mut had_daemon = has_daemon(&samples[0]);
     let mut screen = Screen::open()?;
-    let (sender, looks) = sync_channel(1);
-    let asked = api.clone();
+    let (sender, receiver) = sync_channel(1);
+    let sampler_api = api.clone();
     // A node that does not respond must not block keyboard input.
     thread::spawn(move || {
         loop {
-            thread::sleep(PAUSE);
-            if sender.send(look(&asked)).is_err() {
+            thread::sleep(SAMPLE_INTERVAL);
+            if sender.send(take_sample(&sampler_api)).is_err() {
                 return;
             }
         }
@@ -74,29 +74,29 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     let mut view = View::default();
     let mut drawn = (0, 0);
     let mut is_new = true;
-    let mut answered = Instant::now();
+    let mut responded = Instant::now();
     loop {
-        match looks.try_recv().inspect(|_| answered = Instant::now()) {
+        match receiver.try_recv().inspect(|_| responded = Instant::now()) {
             Ok(Ok(mut sample)) => {
                 let lost = lost_daemon(&mut had_daemon, has_daemon(&sample));
                 sample.nodes.problems.extend(lost);
-                view.trouble = None;
+                view.error = None;
                 if !view.is_paused {
                     samples.push_back(sample);
-                    if samples.len() > KEPT {
+                    if samples.len() > MAX_SAMPLES {
                         samples.pop_front();
                     }
                     is_new = true;
                 }
             }
             Ok(Err(error)) => {
-                view.trouble = Some(error.to_string());
+                view.error = Some(error.to_string());
                 is_new = true;
             }
             Err(TryRecvError::Empty) => {
-                let late = lateness(answered.elapsed());
-                if late.is_some() && late != view.trouble {
-                    (view.trouble, is_new) = (late, true);
+                let late = stale_warning(responded.elapsed());
+                if late.is_some() && late != view.error {
+                    (view.error, is_new) = (late, true);
                 }
             }
             Err(TryRecvError::Disconnected) => {
@@ -126,8 +126,8 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
 }
 
 /// The warning for stale figures, so that a frozen view is not mistaken for the current state.
-fn lateness(waited: Duration) -> Option<String> {
-    (waited >= OLD)
+fn stale_warning(waited: Duration) -> Option<String> {
+    (waited >= STALE_AFTER)
         .then(|| format!("no response for {} s; a process may be hung", waited.as_secs()))
 }
 
@@ -147,11 +147,11 @@ fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
 }
 
 /// Takes a sample of the current state.
-fn look(api: &Api) -> Result<Sample, Error> {
+fn take_sample(api: &Api) -> Result<Sample, Error> {
     let (status, nodes) = match api.read::<Status>("/v1/status") {
         Ok(status) => (status, api.read::<Nodes>("/v1/nodes")?),
         Err(error) if error.nobody_listens() => match proxies::running() {
-            proxies if !proxies.is_empty() => alone(proxies),
+            proxies if !proxies.is_empty() => without_daemon(proxies),
             _ => return Err(error),
         },
         Err(error) => return Err(error),
@@ -160,7 +160,7 @@ fn look(api: &Api) -> Result<Sample, Error> {
 }
 
 /// The state of a machine on which only the proxy runs.
-fn alone(proxies: Vec<control::proxy::ProxyStatus>) -> (Status, Nodes) {
+fn without_daemon(proxies: Vec<control::proxy::ProxyStatus>) -> (Status, Nodes) {
     let status = Status { proxies, ..Status::default() };
     let (name, problems) = (sys::users::host_name(), console::problems::of(&status, now()));
     let nodes = vec![Node { name, problems, ..Node::default() }];
@@ -176,13 +176,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_answer_is_told_before_it_comes() {
-        assert_eq!(lateness(PAUSE * 2), None);
-        assert_eq!(lateness(OLD).unwrap(), "no response for 3 s; a process may be hung");
+    fn late_response_causes_a_warning() {
+        assert_eq!(stale_warning(SAMPLE_INTERVAL * 2), None);
+        assert_eq!(
+            stale_warning(STALE_AFTER).unwrap(),
+            "no response for 3 s; a process may be hung"
+        );
     }
 
     #[test]
-    fn a_daemon_that_was_seen_is_missed_until_it_is_back() {
+    fn exited_daemon_is_reported_until_it_returns() {
         let mut was_seen = false;
         let missed = [false, true, false, false, true]
             .map(|runs| lost_daemon(&mut was_seen, runs).is_some());

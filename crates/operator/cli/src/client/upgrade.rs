@@ -11,18 +11,18 @@ use super::{Error, Target};
 /// The installed program reads the configuration twice: to test it, and to run.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between polls for the new version.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Upgrades, and waits until all roles of the new program are running.
 pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     let api = target.api()?;
     let before = api.read::<Status>("/v1/status")?.daemon;
     // Other users and other containers do not see the process.
-    let is_seen = || std::fs::read_link(format!("/proc/{}/exe", before.pid)).is_ok();
-    let was_seen = is_seen();
+    let is_visible = || std::fs::read_link(format!("/proc/{}/exe", before.pid)).is_ok();
+    let was_visible = is_visible();
     match api.ask("POST", "/v1/upgrade", Some(&json!({})), TIMEOUT) {
-        Ok(answer) => {
-            let Upgrade { version, refused } = answer.value(&[200, 422])?;
+        Ok(response) => {
+            let Upgrade { version, refused } = response.value(&[200, 422])?;
             if let Some(reason) = refused {
                 return Err(Error::Refused(format!(
                     "upgrade refused, version {version} keeps running: {reason}"
@@ -35,13 +35,13 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     }
     // Not `read`: after an interrupted request, that waits for a successor even if the daemon has stopped.
     let state = || {
-        let answer = api.ask("GET", "/v1/status", None::<&()>, TIMEOUT);
-        answer.and_then(|it| it.value::<Status>(&[200])).map(|status| status.daemon)
+        let response = api.ask("GET", "/v1/status", None::<&()>, TIMEOUT);
+        response.and_then(|it| it.value::<Status>(&[200])).map(|status| status.daemon)
     };
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         if let Ok(now) = state() {
-            if now.started != before.started && works(&now) {
+            if now.started != before.started && all_roles_run(&now) {
                 return Ok(format!(
                     "upgraded: now running version {} (was {})\n",
                     now.version, before.version
@@ -55,14 +55,14 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
                 return Err(Error::InVain(text));
             }
         }
-        if was_seen && !is_seen() && state().is_err_and(|error| error.nobody_listens()) {
+        if was_visible && !is_visible() && state().is_err_and(|error| error.nobody_listens()) {
             return Err(Error::InVain("the daemon has stopped; see its log".to_owned()));
         }
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     }
     Err(Error::InVain("the new version does not respond; see the daemon's log".to_owned()))
 }
 
-fn works(daemon: &Daemon) -> bool {
+fn all_roles_run(daemon: &Daemon) -> bool {
     daemon.roles.iter().all(|role| role.state == RoleState::Running)
 }

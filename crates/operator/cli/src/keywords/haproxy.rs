@@ -4,7 +4,7 @@ use findings::meant::closest;
 use haproxy_cfg::reference::{Entry, Group, groups, status};
 use inspect::terminal::indented;
 
-use super::MOST;
+use super::MAX_SIMILAR;
 
 /// Describes a keyword, or lists a group or context. `Err`: nothing matches.
 pub(super) fn describe(query: &str) -> Result<String, String> {
@@ -27,11 +27,11 @@ pub(super) fn describe(query: &str) -> Result<String, String> {
     let similar: Vec<_> = all().filter(|(_, entry)| entry.name.contains(query)).collect();
     if !similar.is_empty() {
         let mut text = format!("No keyword is named {query}. Keywords that contain it:\n\n");
-        for (group, entry) in similar.iter().take(MOST) {
+        for (group, entry) in similar.iter().take(MAX_SIMILAR) {
             text += &indented(&format!("{} ({})", entry.name, group.name), 2);
         }
-        if similar.len() > MOST {
-            text += &format!("\n  and {} more\n", similar.len() - MOST);
+        if similar.len() > MAX_SIMILAR {
+            text += &format!("\n  and {} more\n", similar.len() - MAX_SIMILAR);
         }
         return Ok(text);
     }
@@ -113,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_word_leads_to_a_keyword() {
+    fn unknown_word_gets_a_suggestion() {
         assert!(describe("default-dh").unwrap().contains("  tune.ssl.default-dh-param (global)\n"));
         assert!(describe("defualt_backend").unwrap_err().contains("did you mean default_backend?"));
     }
 
     #[test]
-    fn nothing_is_wider_than_a_terminal() {
+    fn lines_fit_into_a_terminal() {
         for query in groups().iter().map(|group| group.name).chain([""]) {
             for line in describe(query).unwrap().lines() {
                 assert!(line.chars().count() <= WIDTH, "{line}");

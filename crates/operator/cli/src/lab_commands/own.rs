@@ -18,8 +18,8 @@ const LINKS: usize = 2;
 /// The address that replaces the host names of servers.
 const SERVERS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 3);
 /// The maximum number and size of the files that are copied from the configuration's directory.
-const MOST_FILES: usize = 500;
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_FILES: usize = 500;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads the files. Returns the test network, and a description of how it differs from the real one.
 pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
@@ -40,7 +40,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         _ => return Err("the lab supports the files of at most two nodes".to_owned()),
     }
     let mut own = Own { links: 1, ..Own::default() };
-    let mut about = Vec::new();
+    let mut notes = Vec::new();
     for (index, checked) in nodes.iter().enumerate() {
         let Some(file) = &checked.failover else { continue };
         let names = interfaces(&file.model);
@@ -49,15 +49,15 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         rename(&mut tree.items, &names);
         let node = &mut own.nodes[index];
         node.failover = tree.to_string();
-        node.files = beside(&file.path, "keepalived");
-        about.push(format!("n{} uses {}.", index + 1, file.path.display()));
+        node.files = sibling_files(&file.path, "keepalived");
+        notes.push(format!("n{} uses {}.", index + 1, file.path.display()));
         let moved: Vec<String> = names
             .iter()
             .enumerate()
             .filter(|(at, name)| **name != device(*at))
             .map(|(at, name)| format!("{name} is renamed to {}.", device(at)))
             .collect();
-        about.extend(moved);
+        notes.extend(moved);
         if let Some(proxy) = &checked.proxy {
             let Some(config) = &proxy.config else {
                 let path = proxy.path.display();
@@ -70,9 +70,9 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
                 ));
             }
             // The text includes the directories that were named after the file.
-            let text = nameless(&config.sources.texts().join("\n"), config);
+            let text = replace_host_names(&config.sources.texts().join("\n"), config);
             node.proxy = Some(if lab::rootless() { unprivileged(&text) } else { text });
-            node.files.extend(beside(&proxy.path, "haproxy"));
+            node.files.extend(sibling_files(&proxy.path, "haproxy"));
         }
     }
     addresses(&nodes, &mut own);
@@ -84,18 +84,18 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         );
     }
     if lab::rootless() {
-        about.push(
+        notes.push(
             "Running without root: every user named in the files is mapped to root.".to_owned(),
         );
     }
     if !own.servers.is_empty() {
-        about.push(
+        notes.push(
             "n3 simulates all servers: each response names the server that was requested."
                 .to_owned(),
         );
     }
-    about.push("Your scripts are run, but cannot modify this machine's files.".to_owned());
-    Ok((own, about.join("\n")))
+    notes.push("Your scripts are run, but cannot modify this machine's files.".to_owned());
+    Ok((own, notes.join("\n")))
 }
 
 /// `eth0` or `eth1`. Further interfaces share the last one.
@@ -203,12 +203,12 @@ fn addresses(nodes: &[&Checked], own: &mut Own) {
 /// the lab's host names differ from the real ones.
 fn peers(config: &Config, own: &mut Own) {
     for section in &config.peers {
-        for (place, peer) in section.peers.iter().take(own.nodes.len()).enumerate() {
+        for (index, peer) in section.peers.iter().take(own.nodes.len()).enumerate() {
             let Host::Ip(ip) = peer.address.host else { continue };
             let has = |at: &usize| own.nodes[*at].addresses.iter().any(|(_, it)| *it == ip);
             let known: Vec<usize> = (0..own.nodes.len()).filter(has).collect();
-            let place = if let [only] = known[..] { only } else { place };
-            let node = &mut own.nodes[place];
+            let index = if let [only] = known[..] { only } else { index };
+            let node = &mut own.nodes[index];
             if !ip.is_loopback() {
                 node.addresses.push((0, ip));
             }
@@ -225,7 +225,7 @@ fn link_of(instance: &Instance, names: &[String]) -> usize {
 }
 
 /// Replaces the host names of servers with an address, because the lab has no DNS.
-fn nameless(text: &str, config: &Config) -> String {
+fn replace_host_names(text: &str, config: &Config) -> String {
     let mut text = text.to_owned();
     for server in config.proxies.iter().flat_map(|it| &it.servers) {
         if let Host::Name(name, _) = &server.address.host {
@@ -245,11 +245,11 @@ fn unprivileged(text: &str) -> String {
 
 /// The scripts, certificates and error pages next to a file, if its directory has the same name as the one in `/etc`. A
 /// file elsewhere is taken as a copy of this machine's or its partner's, and gets this machine's files.
-fn beside(path: &Path, name: &str) -> Vec<File> {
-    let at_home = PathBuf::from(format!("/etc/{name}"));
+fn sibling_files(path: &Path, name: &str) -> Vec<File> {
+    let default_folder = PathBuf::from(format!("/etc/{name}"));
     let folder = path.parent().filter(|it| it.file_name().is_some_and(|it| it == name));
     let mut found = Vec::new();
-    gather(folder.unwrap_or(&at_home), &format!("/etc/{name}"), None, &mut found);
+    gather(folder.unwrap_or(&default_folder), &format!("/etc/{name}"), None, &mut found);
     found
 }
 
@@ -264,10 +264,10 @@ fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let target = format!("{target}/{}", entry.file_name().to_string_lossy());
         let Ok(kind) = entry.file_type() else { continue };
-        let is_small = entry.metadata().is_ok_and(|it| it.len() <= MOST_BYTES);
+        let is_small = entry.metadata().is_ok_and(|it| it.len() <= MAX_FILE_BYTES);
         if kind.is_dir() {
             gather(&entry.path(), &target, closed.as_ref(), found);
-        } else if kind.is_file() && is_small && found.len() < MOST_FILES {
+        } else if kind.is_file() && is_small && found.len() < MAX_FILES {
             let Ok(text) = fs::read_to_string(entry.path()) else { continue };
             let guard = lacking(&entry.path(), 0o004).or_else(|| closed.clone());
             // A script must be runnable, whichever user owns this copy.
@@ -307,10 +307,10 @@ mod tests {
             write(root.path(), "2/keepalived.conf", &vrrp(2, 1)),
             write(root.path(), "1/haproxy.cfg", proxy),
         ];
-        let (own, about) = plan(&[files[0].clone(), files[2].clone()]).unwrap();
+        let (own, notes) = plan(&[files[0].clone(), files[2].clone()]).unwrap();
         assert!(own.nodes[0].failover.contains("interface eth0"), "{}", own.nodes[0].failover);
         assert!(own.nodes[0].failover.contains("10.1.0.100/24 dev eth0"));
-        assert!(about.contains("ens18 is renamed to eth0."), "{about}");
+        assert!(notes.contains("ens18 is renamed to eth0."), "{notes}");
         let ip = |last: u8| IpAddr::from([10, 1, 0, last]);
         assert_eq!(own.virtual_ips, [(0, ip(100))]);
         assert_eq!(own.nodes.each_ref().map(|it| it.addresses[0]), [(0, ip(1)), (0, ip(2))]);
@@ -334,7 +334,7 @@ mod tests {
         }
         permit(&folder, 0o755);
         permit(&folder.join("certs"), 0o700);
-        let files = beside(&folder.join("haproxy.cfg"), "haproxy");
+        let files = sibling_files(&folder.join("haproxy.cfg"), "haproxy");
         assert_eq!(files.len(), 3);
         for file in files {
             assert_eq!(file.guard.is_none(), file.path == "/etc/haproxy/503.http", "{file:?}");
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_behind_haproxy_cfg_is_played_too() {
+    fn directory_after_haproxy_cfg_is_included() {
         let root = tempfile::tempdir().unwrap();
         let vrrp = "vrrp_instance V {\n interface eth0\n virtual_router_id 5\n \
                     virtual_ipaddress {\n 10.1.0.100\n }\n}\n";
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_keepalived_conf_there_is_nothing_to_see() {
+    fn keepalived_conf_is_required() {
         let root = tempfile::tempdir().unwrap();
         let proxy = write(root.path(), "h.cfg", "global\n");
         assert!(plan(&[proxy]).unwrap_err().contains("needs one or two keepalived.conf"));

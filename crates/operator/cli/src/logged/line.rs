@@ -3,23 +3,23 @@
 
 use control::termination::{NO_BACKEND, NO_SERVER};
 
-use super::{Explained, letters};
+use super::{Explained, termination_state};
 
 /// A time in milliseconds; negative: this phase was not reached.
 type Millis = i64;
 
 /// Times after which an unanswered SYN is retransmitted.
-const RESENT: [Millis; 4] = [1000, 3000, 7000, 15_000];
+const SYN_RETRANSMISSIONS: [Millis; 4] = [1000, 3000, 7000, 15_000];
 
 /// The common start of all lines, up to the timers.
-struct Beginning<'a> {
+struct Prefix<'a> {
     client: &'a str,
     date: &'a str,
     frontend: &'a str,
     rest: Vec<&'a str>,
 }
 
-impl<'a> Beginning<'a> {
+impl<'a> Prefix<'a> {
     /// The date in brackets is between client and frontend.
     fn parse(text: &'a str) -> Option<Self> {
         let words: Vec<&str> = text.split_whitespace().collect();
@@ -40,17 +40,17 @@ impl<'a> Beginning<'a> {
 
 /// Explains a line; `None`: it has none of these formats.
 pub(super) fn explain(text: &str) -> Option<Explained> {
-    let line = Beginning::parse(text)?;
-    if let Some(entrance) = line.frontend.strip_suffix(':') {
+    let line = Prefix::parse(text)?;
+    if let Some(listener) = line.frontend.strip_suffix(':') {
         let mut out = Explained::new(format!(
-            "{}: connection to {entrance} ended before a session started",
+            "{}: connection to {listener} ended before a session started",
             line.client
         ));
         out.row("because", line.rest.join(" "));
         out.row("time", line.date);
         return Some(out);
     }
-    let [way, timers, rest @ ..] = &line.rest[..] else { return None };
+    let [route, timers, rest @ ..] = &line.rest[..] else { return None };
     let times: Vec<Millis> =
         timers.split('/').map(|time| time.parse().ok()).collect::<Option<_>>()?;
     // A `+` marks a line written before the end (`option logasap`).
@@ -58,12 +58,15 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
     match times[..] {
         [request, queue, connect, response, total] => {
             let [status, bytes, _, _, code, load, queues, ..] = rest else { return None };
-            let asked = text.rsplit_once("\" ").map_or(text, |(asked, _)| asked);
-            let asked = asked.trim_end_matches('"').rsplit_once(" \"").map_or("", |(_, it)| it);
-            let asked = if asked == "<BADREQ>" { "invalid request" } else { asked };
-            let mut out = Explained::new(format!("{}: {asked}: {status}", line.client));
+            let request_line =
+                text.rsplit_once("\" ").map_or(text, |(request_line, _)| request_line);
+            let request_line =
+                request_line.trim_end_matches('"').rsplit_once(" \"").map_or("", |(_, it)| it);
+            let request_line =
+                if request_line == "<BADREQ>" { "invalid request" } else { request_line };
+            let mut out = Explained::new(format!("{}: {request_line}: {status}", line.client));
             // TR is recorded only once a backend is selected, so here -1 does not mean an incomplete request.
-            if request < 0 && code.starts_with("SC") && way.ends_with("/<NOSRV>") {
+            if request < 0 && code.starts_with("SC") && route.ends_with("/<NOSRV>") {
                 out.row("because", format!("{code}: {NO_BACKEND}"));
                 out.row(
                     "look at",
@@ -91,10 +94,10 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
                     "no response from a server (Tr)",
                 ),
             ];
-            ended(&mut out, code, way)?;
-            way_of(&mut out, &line, way);
-            took(&mut out, &phases, total, early);
-            loaded(&mut out, bytes, load, queues);
+            termination_rows(&mut out, code, route)?;
+            route_rows(&mut out, &line, route);
+            timing_rows(&mut out, &phases, total, early);
+            load_rows(&mut out, bytes, load, queues);
             Some(out)
         }
         [queue, connect, total] => {
@@ -108,10 +111,10 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
                     "no server connection was established (Tc)",
                 ),
             ];
-            ended(&mut out, code, way)?;
-            way_of(&mut out, &line, way);
-            took(&mut out, &phases, total, early);
-            loaded(&mut out, bytes, load, queues);
+            termination_rows(&mut out, code, route)?;
+            route_rows(&mut out, &line, route);
+            timing_rows(&mut out, &phases, total, early);
+            load_rows(&mut out, bytes, load, queues);
             Some(out)
         }
         _ => None,
@@ -119,20 +122,20 @@ pub(super) fn explain(text: &str) -> Option<Explained> {
 }
 
 /// Adds the rows for the termination state.
-fn ended(out: &mut Explained, code: &str, way: &str) -> Option<()> {
-    let letters = letters(code)?;
-    if code.starts_with("SC") && way.ends_with("/<NOSRV>") {
+fn termination_rows(out: &mut Explained, code: &str, route: &str) -> Option<()> {
+    let termination_state = termination_state(code)?;
+    if code.starts_with("SC") && route.ends_with("/<NOSRV>") {
         out.row("because", format!("{code}: {NO_SERVER}"));
         out.row("look at", "earlier log lines: `Server … is DOWN, reason: …`");
         return Some(());
     }
-    out.row("because", letters.summary);
-    out.rows.extend(letters.rows);
+    out.row("because", termination_state.summary);
+    out.rows.extend(termination_state.rows);
     Some(())
 }
 
-fn way_of(out: &mut Explained, line: &Beginning<'_>, way: &str) {
-    let (backend, server) = way.split_once('/').unwrap_or((way, ""));
+fn route_rows(out: &mut Explained, line: &Prefix<'_>, route: &str) {
+    let (backend, server) = route.split_once('/').unwrap_or((route, ""));
     let server = match server {
         "<NOSRV>" | "" => "no server selected".to_owned(),
         "<STATS>" | "<PROMEX>" | "<CACHE>" => "built-in service".to_owned(),
@@ -147,7 +150,7 @@ fn way_of(out: &mut Explained, line: &Beginning<'_>, way: &str) {
 }
 
 /// Adds the duration of each phase.
-fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, early: bool) {
+fn timing_rows(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, early: bool) {
     let known: Millis = phases.iter().map(|(time, ..)| (*time).max(0)).sum();
     out.row(
         "time",
@@ -160,7 +163,7 @@ fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, ear
         out.row("time", format!("{} ms to transfer the data (Td)", (total - known).max(0)));
     }
     let connect = phases.iter().find(|(_, text, _)| text.ends_with("(Tc)")).map_or(0, |it| it.0);
-    if RESENT.iter().any(|after| (*after..after + after / 10).contains(&connect)) {
+    if SYN_RETRANSMISSIONS.iter().any(|after| (*after..after + after / 10).contains(&connect)) {
         out.row(
             "look at",
             "Tc matches a TCP retransmission timeout: the path to the server is losing packets",
@@ -169,7 +172,7 @@ fn took(out: &mut Explained, phases: &[(Millis, &str, &str)], total: Millis, ear
 }
 
 /// Adds the rows for bytes, connections, queues and retries.
-fn loaded(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
+fn load_rows(out: &mut Explained, bytes: &str, load: &str, queues: &str) {
     out.row("sent", format!("{} bytes to the client", bytes.trim_start_matches('+')));
     if let [process, frontend, backend, server, retries] = load.split('/').collect::<Vec<_>>()[..] {
         let text = format!(
@@ -198,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_http_is_told_in_words() {
+    fn http_line_is_explained() {
         let line = "Dec 17 09:58:26 lb1 haproxy[123]: 198.51.100.7:42810 [17/Dec/2026:09:58:26.155] web~ api/a1 \
                     3/0/1002/-1/6005 504 198 - - sHVN 12/11/10/9/+2 0/4 {www.example.com} \"GET /x?a=\\\"b HTTP/1.1\"";
         let text = explain(line).unwrap().text();
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_server_nobody_refused_the_connection() {
+    fn missing_server_is_not_a_refused_connection() {
         let line = "192.0.2.7:40804 [24/Dec/2026:06:16:07.358] web servers/<NOSRV> 0/-1/-1/-1/0 503 217 - - SC-- \
                     1/1/0/0/0 0/0 \"GET / HTTP/1.1\"";
         let text = explain(line).unwrap().text();
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_tcp_and_one_without_a_session_are_told() {
+    fn tcp_line_and_connection_error_are_explained() {
         let line =
             "10.0.1.2:33313 [06/Feb/2026:12:12:51.443] fnt bck/srv1 0/0/5007 212 -- 0/0/0/0/3 0/0";
         let text = explain(line).unwrap().text();
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_no_line() {
+    fn other_text_is_rejected() {
         for text in [
             "VI_1",
             "",

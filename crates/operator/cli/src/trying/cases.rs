@@ -91,11 +91,12 @@ fn check(subject: &Subject, file: String, text: &str, client: &Client) -> Result
         }
         if !line.starts_with([' ', '\t']) {
             let split = shlex::split(words).ok_or_else(|| wrong("unterminated quote"))?;
-            let asked = CaseLine::try_parse_from(std::iter::once("case".to_owned()).chain(split));
-            let asked = asked
+            let parsed = CaseLine::try_parse_from(std::iter::once("case".to_owned()).chain(split));
+            let parsed = parsed
                 .map_err(|error| wrong(error.to_string().lines().next().unwrap_or_default()))?;
-            let found =
-                subject.ask(&asked.words, &asked.client.or(client)).map_err(|it| wrong(&it))?;
+            let found = subject
+                .evaluate(&parsed.words, &parsed.client.or(client))
+                .map_err(|it| wrong(&it))?;
             let because = found.because().to_owned();
             let request = words.to_owned();
             cases.push(Case { line: number, request, because, differences: Vec::new() });
@@ -133,7 +134,7 @@ fn compare(line: &str, facts: &[(String, String)]) -> Result<Option<Option<Strin
         wanted.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name)) && ends(name.len())
     };
     let found: Vec<_> = facts.iter().filter(|(name, _)| same(name)).collect();
-    let told = || {
+    let actual = || {
         let all: Vec<_> = found.iter().map(|(name, value)| format!("{name} {value}")).collect();
         (!all.is_empty()).then(|| all.join(", "))
     };
@@ -152,7 +153,7 @@ fn compare(line: &str, facts: &[(String, String)]) -> Result<Option<Option<Strin
                 || (name == "server" && found.iter().any(|(_, it)| sorted(it) == sorted(value)))
         }
     };
-    Ok((!as_expected).then(told))
+    Ok((!as_expected).then(actual))
 }
 
 impl Outcome {
@@ -248,8 +249,8 @@ backend pg
     }
 
     #[test]
-    fn real_time_requests_go_the_way_that_the_proxy_would_send_them() {
-        let began = std::time::Instant::now();
+    fn real_time_requests_are_routed_as_by_the_proxy() {
+        let started = std::time::Instant::now();
         let outcome = outcome(
             "\
 http://www.example.com/later
@@ -266,7 +267,7 @@ http://www.example.com/
     no header cookie
 http://www.example.com/ --down www/w1 --down www/w2
     status 503
-# The office may.
+# The office network is allowed.
 http://www.example.com/admin --from 10.1.2.3
     backend www
 http://www.example.com/admin
@@ -280,7 +281,7 @@ tcp://db:5432 --data hello
         );
         assert!(!outcome.differs(), "{}", outcome.text());
         assert_eq!(outcome.cases.len(), 9);
-        assert!(began.elapsed().as_secs() < 60, "nobody is there to be made to wait");
+        assert!(started.elapsed().as_secs() < 60, "a dry run must not pause");
     }
 
     #[test]
@@ -294,7 +295,7 @@ tcp://db:5432 --data hello
     }
 
     #[test]
-    fn a_client_comes_to_a_socket_that_it_can_reach() {
+    fn client_gets_a_socket_that_it_can_reach() {
         assert_holds(
             "defaults\n mode http\nfrontend public\n bind :80\nfrontend local\n bind 127.0.0.1:80\n bind 127.0.0.1:81\n\
              frontend six\n bind :::80 v6only\n",
@@ -304,7 +305,7 @@ tcp://db:5432 --data hello
     }
 
     #[test]
-    fn a_server_is_out_with_the_one_that_it_tracks() {
+    fn server_is_down_with_the_one_that_it_tracks() {
         assert_holds(
             "defaults\n mode http\nlisten web\n bind :80\n server a 198.51.100.1:80 track checks/a\n\
              server b 198.51.100.2:80 track checks/b\n server spare 198.51.100.3:80 backup\n\
@@ -326,52 +327,52 @@ tcp://db:5432 --data hello
     fn an_address_needs_a_socket_of_its_ip_version() {
         let subject =
             subject("frontend web\n mode http\n bind :80\n bind :::81 v6only\n bind :::82\n");
-        let is_served = |url: &str| subject.ask(&[url.to_owned()], &Client::default()).is_ok();
+        let is_served = |url: &str| subject.evaluate(&[url.to_owned()], &Client::default()).is_ok();
         assert!(!is_served("http://[2001:db8::1]/"));
         assert!(!is_served("http://203.0.113.1:81/"));
         assert!(is_served("http://203.0.113.1:82/"));
     }
 
     #[test]
-    fn a_guard_that_was_not_asked_is_told() {
+    fn skipped_auth_request_is_noted() {
         let subject = subject(
             "listen web\n mode http\n bind :80\n http-request auth-request sso /auth if { path /admin }\n\
              server s 198.51.100.1:80\nbackend sso\n mode http\n server s 198.51.100.2:80\n",
         );
-        for (url, is_told) in [("http://a/admin", true), ("http://a/", false)] {
-            let text = subject.ask(&[url.to_owned()], &Client::default()).unwrap().text(true);
-            assert_eq!(text.contains("was not queried"), is_told, "{text}");
+        for (url, is_noted) in [("http://a/admin", true), ("http://a/", false)] {
+            let text = subject.evaluate(&[url.to_owned()], &Client::default()).unwrap().text(true);
+            assert_eq!(text.contains("was not queried"), is_noted, "{text}");
         }
     }
 
     #[test]
-    fn a_server_without_an_address_is_told() {
+    fn server_without_an_address_is_noted() {
         let subject = subject(
             "listen web\n mode http\n bind :80\n use-server a if { path /a }\n use-server b if TRUE\n\
              server a a.example.com:80 init-addr none\n server b 198.51.100.1:80\n",
         );
-        for (url, is_told) in [("http://a/a", true), ("http://a/", false)] {
-            let text = subject.ask(&[url.to_owned()], &Client::default()).unwrap().text(true);
-            assert_eq!(text.contains("without an address"), is_told, "{text}");
+        for (url, is_noted) in [("http://a/a", true), ("http://a/", false)] {
+            let text = subject.evaluate(&[url.to_owned()], &Client::default()).unwrap().text(true);
+            assert_eq!(text.contains("without an address"), is_noted, "{text}");
         }
     }
 
     #[test]
-    fn what_everybody_sees_is_not_hidden() {
+    fn public_values_are_not_masked() {
         let subject = subject(
             "listen static\n mode http\n bind :80\n http-request set-header X-Cache-Key static\n\
              http-request set-header x-a Bearer if { hdr(authorization) -m beg Bearer } || TRUE\n\
              http-request set-header x-b %[path]\n server s 198.51.100.1:80\n",
         );
-        let ask = |url: &str| subject.ask(&[url.to_owned()], &Client::default()).unwrap();
-        let text = ask("http://a/static/b").text(true);
+        let evaluate = |url: &str| subject.evaluate(&[url.to_owned()], &Client::default()).unwrap();
+        let text = evaluate("http://a/static/b").text(true);
         assert!(text.contains("x-b: /static/b") && text.contains("x-a: Bearer"), "{text}");
-        let json: String = ask("http://a/").json().split_whitespace().collect();
+        let json: String = evaluate("http://a/").json().split_whitespace().collect();
         assert!(json.contains(r#"["backend","static"]"#), "{json}");
     }
 
     #[test]
-    fn what_is_not_as_expected_is_shown_beside_what_was_found() {
+    fn difference_shows_expected_and_found_values() {
         let outcome = outcome("http://a/admin\n  status 200\n  header location /\n");
         assert_eq!(
             outcome.text(),

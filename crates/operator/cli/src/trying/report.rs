@@ -102,10 +102,10 @@ impl Evaluation {
 }
 
 /// File, line and text of a position.
-fn line(subject: &Subject, place: Span) -> (String, u32, String) {
-    let place = subject.sources.outermost(place);
-    let file = subject.sources.file(place.file);
-    let number = file.location(place.start).line;
+fn line(subject: &Subject, position: Span) -> (String, u32, String) {
+    let position = subject.sources.outermost(position);
+    let file = subject.sources.file(position.file);
+    let number = file.location(position.start).line;
     let text = file.line_range(number).and_then(|range| file.text().get(range)).unwrap_or_default();
     (file.path().display().to_string(), number, text.trim().to_owned())
 }
@@ -118,21 +118,21 @@ impl Report {
     pub(super) fn new(
         subject: &Subject,
         request: &[String],
-        question: &DryRunRequest,
-        course: DryRunResult,
+        input: &DryRunRequest,
+        result: DryRunResult,
     ) -> Self {
         let config = subject.trial.config();
-        let front = &config.proxies[question.bind.0];
-        let back = course.backend.as_ref();
+        let front = &config.proxies[input.bind.0];
+        let back = result.backend.as_ref();
         let back = back.and_then(|name| {
             config.proxies.iter().find(|it| it.kind.is_backend() && it.name == *name)
         });
-        let because = because(subject, front, back.map(|back| &**back), &course);
-        let mut caveats = caveats(&front.binds[question.bind.1], &course);
+        let because = because(subject, front, back.map(|back| &**back), &result);
+        let mut caveats = caveats(&front.binds[input.bind.1], &result);
         let mut facts = vec![("frontend".to_owned(), front.name.to_string())];
-        facts.extend(course.backend.iter().map(|it| ("backend".to_owned(), it.to_string())));
+        facts.extend(result.backend.iter().map(|it| ("backend".to_owned(), it.to_string())));
         let (mut server, mut others, mut answer) = (None, Vec::new(), None);
-        match course.disposition {
+        match result.disposition {
             Disposition::Server { name, why } => {
                 if let SelectionReason::Rotation(names) = why {
                     others = names.iter().map(ToString::to_string).collect();
@@ -141,12 +141,12 @@ impl Report {
                     std::iter::once(&*name).chain(others.iter().map(|it| &**it)).collect();
                 caveats.extend(back.and_then(|back| unresolved(back, &all)));
                 facts.push(("server".to_owned(), all.join(" ")));
-                facts.extend(course.properties);
+                facts.extend(result.properties);
                 server = Some(name.to_string());
             }
-            Disposition::Direct => facts.extend(course.properties),
+            Disposition::Direct => facts.extend(result.properties),
             Disposition::Service(name) => {
-                facts.extend(course.properties);
+                facts.extend(result.properties);
                 facts.push(("service".to_owned(), format!("lua.{name}")));
             }
             Disposition::Closed => facts.push(("closed".to_owned(), String::new())),
@@ -158,20 +158,20 @@ impl Report {
                 facts.extend(fields.map(|(name, value)| (format!("header {name}"), value.clone())));
                 // The response's headers replace the request's; other facts are kept.
                 facts.extend(
-                    course.properties.into_iter().filter(|(what, _)| !what.starts_with("header ")),
+                    result.properties.into_iter().filter(|(what, _)| !what.starts_with("header ")),
                 );
                 let (status, reason) = (head.status(), lossy(head.reason()));
                 answer = Some(Reply { status, reason, headers, body: lossy(&body) });
             }
         }
-        let lines = course.steps.into_iter().map(|step| {
+        let lines = result.steps.into_iter().map(|step| {
             let Step { span, holds, acls, changes, .. } = step;
             let (file, line, text) = line(subject, span);
-            let looked_at = acls.into_iter().map(|look| Evaluation {
-                criterion: look.criterion,
-                found: look.found.map(|it| lossy(&it)),
-                matches: look.matches,
-                pattern: look.pattern,
+            let looked_at = acls.into_iter().map(|acl| Evaluation {
+                criterion: acl.criterion,
+                found: acl.found.map(|it| lossy(&it)),
+                matches: acl.matches,
+                pattern: acl.pattern,
             });
             let looked_at = looked_at.collect();
             let changed = changes.into_iter().map(Changed::new).collect();
@@ -179,16 +179,16 @@ impl Report {
         });
         Self {
             request: request.join(" "),
-            from: question.source.ip().to_string(),
+            from: input.source.ip().to_string(),
             frontend: front.name.to_string(),
-            backend: course.backend.map(|it| it.to_string()),
+            backend: result.backend.map(|it| it.to_string()),
             server,
             others,
             because,
             caveats,
             answer,
             lines: lines.collect(),
-            added: course.added.into_iter().map(Changed::new).collect(),
+            added: result.added.into_iter().map(Changed::new).collect(),
             facts,
         }
     }
@@ -245,8 +245,8 @@ impl Report {
             let not = if line.holds { "" } else { "no: " };
             row(label, &format!("{}:{}: {not}{}", line.file, line.line, line.text));
             label = "";
-            for look in &line.looked_at {
-                row("", &format!("    {}", look.text()));
+            for acl in &line.looked_at {
+                row("", &format!("    {}", acl.text()));
             }
             for change in &line.changed {
                 row("", &format!("  → {}", change.text()));
@@ -269,26 +269,28 @@ impl Report {
 }
 
 /// What affects the result but is not simulated: external responses, the TLS handshake, and HTTP/2.
-fn caveats(bind: &Bind, course: &DryRunResult) -> Vec<&'static str> {
-    let unasked = "the result depends on `auth-request`, an agent, DNS or a script, which was not queried \
+fn caveats(bind: &Bind, result: &DryRunResult) -> Vec<&'static str> {
+    let not_queried = "the result depends on `auth-request`, an agent, DNS or a script, which was not queried \
          or waited for";
-    let unasked = course.is_partial.then_some(unasked).into_iter();
-    let Some(tls) = &bind.tls else { return unasked.collect() };
+    let not_queried = result.is_partial.then_some(not_queried).into_iter();
+    let Some(tls) = &bind.tls else { return not_queried.collect() };
     let sees_version = |criterion: &str| {
         let fetch = criterion.split([',', '(', ' ']).next().unwrap_or_default();
         matches!(fetch, "url" | "url_beg" | "url_reg" | "url_len" | "req.ver" | "req_ver")
     };
-    let mut looks = course.steps.iter().flat_map(|step| &step.acls);
+    let mut acls = result.steps.iter().flat_map(|step| &step.acls);
     let all = [
         (
-            tls.alpn.iter().any(|it| it == b"h2") && looks.any(|it| sees_version(&it.criterion)),
+            tls.alpn.iter().any(|it| it == b"h2") && acls.any(|it| sees_version(&it.criterion)),
             "this test uses HTTP/1.1. Browsers use HTTP/2 here, where `url` starts with https:// \
              and the host",
         ),
         (tls.verify == Verify::Required, "only clients with a certificate pass the TLS handshake"),
         (tls.strict_sni, "the TLS handshake fails for names without a certificate (`strict-sni`)"),
     ];
-    unasked.chain(all.into_iter().filter_map(|(applies, text)| applies.then_some(text))).collect()
+    not_queried
+        .chain(all.into_iter().filter_map(|(applies, text)| applies.then_some(text)))
+        .collect()
 }
 
 /// The caveat if one of the `chosen` servers counts as up although its name has no address.
@@ -304,23 +306,23 @@ fn because(
     subject: &Subject,
     front: &Proxy,
     back: Option<&Proxy>,
-    course: &DryRunResult,
+    result: &DryRunResult,
 ) -> String {
-    let at = |place: Span| {
-        let (file, line, text) = line(subject, place);
+    let at = |position: Span| {
+        let (file, line, text) = line(subject, position);
         format!("`{text}` ({file}:{line})")
     };
-    let rule = || course.deciding_line.map(at);
-    match &course.disposition {
+    let rule = || result.deciding_line.map(at);
+    match &result.disposition {
         Disposition::Server { name, why } => {
-            let places = back.map(|back| back.spans).unwrap_or_default();
-            let balance = || match places.balance {
-                Some(place) => at(place),
+            let spans = back.map(|back| back.spans).unwrap_or_default();
+            let balance = || match spans.balance {
+                Some(position) => at(position),
                 None => format!("`balance {}` (the default)", back.unwrap_or(front).balance.name),
             };
             match why {
-                SelectionReason::Affinity(AffinityReason::Cookie) => match places.cookie {
-                    Some(place) => format!("the client's cookie selects it: {}", at(place)),
+                SelectionReason::Affinity(AffinityReason::Cookie) => match spans.cookie {
+                    Some(position) => format!("the client's cookie selects it: {}", at(position)),
                     None => "the client's cookie selects it".to_owned(),
                 },
                 SelectionReason::Affinity(AffinityReason::UseServer) => rule().unwrap_or_default(),
@@ -349,7 +351,7 @@ fn because(
             }
             (503, Some(back)) => format!("backend {} has no available server", back.name),
             (503, None) => format!("frontend {} selects no backend", front.name),
-            (400 | 408, _) if course.deciding_line.is_none() => "the request is invalid".to_owned(),
+            (400 | 408, _) if result.deciding_line.is_none() => "the request is invalid".to_owned(),
             _ => {
                 rule().unwrap_or_else(|| "a built-in service: statistics or monitor-uri".to_owned())
             }

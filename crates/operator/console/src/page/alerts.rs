@@ -15,14 +15,14 @@ pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Card<'_>]) {
     if problems.is_empty() {
         return;
     }
-    let class = if view.asked.all { "" } else { "folded" };
+    let class = if view.params.all { "" } else { "folded" };
     put!(out, "<section id=\"problems\" class=\"{}\" aria-label=\"Problems\">\n<ul>\n", class);
-    let shown = if view.asked.all { problems.len() } else { SHOWN.min(problems.len()) };
-    problems[..shown].iter().for_each(|card| one(out, view, card));
+    let shown = if view.params.all { problems.len() } else { SHOWN.min(problems.len()) };
+    problems[..shown].iter().for_each(|card| write_card(out, view, card));
     out.push_str("</ul>\n");
     for (screen, shown) in [("wide", SHOWN), ("narrow", SHOWN_NARROW)] {
-        if !view.asked.all && shown < problems.len() {
-            let all = super::PageParams { all: true, ..view.asked.clone() };
+        if !view.params.all && shown < problems.len() {
+            let all = super::PageParams { all: true, ..view.params.clone() };
             put!(
                 out,
                 "<p class=\"more {}\"><a href=\"{}\">Show {} more</a></p>\n",
@@ -35,7 +35,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>, problems: &[Card<'_>]) {
     out.push_str("</section>\n");
 }
 
-fn one(out: &mut String, view: &View<'_>, card: &Card<'_>) {
+fn write_card(out: &mut String, view: &View<'_>, card: &Card<'_>) {
     let Card { problem, by } = card;
     let (class, mark, word) = match problem.weight {
         Weight::Outage => ("bad", "✕", "Outage"),

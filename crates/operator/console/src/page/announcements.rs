@@ -18,14 +18,14 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             "<tr><th>{}</th><td>{}</td><td><b class=\"state {}\">{}</b> <time title=\"since {}\">{}</time></td><td>{}",
             it.name,
             addresses.join(", "),
-            colour(it.state),
+            css_class(it.state),
             it.state.word(),
             view.clock(it.since),
             Span(it.since.until(view.now)),
             it.cause
         );
         if view.may_change {
-            order(out, it);
+            action(out, it);
         }
         out.push_str("</td></tr>\n");
     }
@@ -33,7 +33,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
 }
 
 /// The CSS class for a state. It reuses the classes of virtual routers.
-fn colour(state: Reach) -> &'static str {
+fn css_class(state: Reach) -> &'static str {
     match state {
         Reach::Announced => "master",
         Reach::Draining => "backup",
@@ -41,8 +41,8 @@ fn colour(state: Reach) -> &'static str {
     }
 }
 
-fn order(out: &mut String, of: &Announcement) {
-    let (order, text, question) = match (of.withdrawn_by_operator, of.state) {
+fn action(out: &mut String, of: &Announcement) {
+    let (action, text, question) = match (of.withdrawn_by_operator, of.state) {
         (true, _) => {
             ("reclaim", "Announce again", "will be announced whenever this node can serve it")
         }
@@ -55,7 +55,7 @@ fn order(out: &mut String, of: &Announcement) {
         out,
         " <button type=\"button\" data-post=\"/v1/instances/{}/{}\" data-ask=\"{} {}.\">{}</button>",
         Encoded(&of.name),
-        order,
+        action,
         of.name,
         question,
         text

@@ -49,9 +49,10 @@ fn add<'a>(cards: &mut Vec<Card<'a>>, problem: &Problem, node: &'a str) {
 /// The other nodes report by address that this one's adverts have stopped. If its API is unreachable too, that is one
 /// failure. If it is in FAULT, its own card has the cause.
 fn merge_silence(cards: &mut Vec<Card<'_>>, node: &Node) {
-    let is_its = |address: IpAddr| node.address == Some(address) || node.sources.contains(&address);
+    let is_node_address =
+        |address: IpAddr| node.address == Some(address) || node.sources.contains(&address);
     let is_silence =
-        |it: &Problem| it.kind == Some(Kind::SilentNode) && it.peer.is_some_and(is_its);
+        |it: &Problem| it.kind == Some(Kind::SilentNode) && it.peer.is_some_and(is_node_address);
     if node.silent.is_none() {
         let is_in_fault = |name: &str| {
             node.routers.iter().any(|it| it.name == name && it.state == Some(State::Fault))

@@ -36,7 +36,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         return;
     }
     let current = traffic::of_group(nodes);
-    let whose = match nodes.iter().filter(|it| it.traffic.is_some()).collect::<Vec<_>>()[..] {
+    let scope = match nodes.iter().filter(|it| it.traffic.is_some()).collect::<Vec<_>>()[..] {
         [only] => only.name.clone(),
         ref all => format!("{} nodes", all.len()),
     };
@@ -49,7 +49,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         out,
         "<section id=\"traffic\" class=\"{}\">\n<header><h2>Traffic</h2><p>{}{}</p></header>\n<div>\n",
         class,
-        whose,
+        scope,
         period
     );
     let graph = |title, unit, read| Graph { title, unit, read, is_bad: false };
@@ -92,7 +92,7 @@ fn curve(out: &mut String, samples: &[Sample], height: impl Fn(&Rates) -> f64) {
     let [first, .., last] = samples else { return };
     let length = first.time.until(last.time).max(1.0);
     let x = |sample: &Sample| first.time.until(sample.time) / length * 300.0;
-    for run in samples.chunk_by(|a, b| a.time.until(b.time) <= traffic::LONGEST) {
+    for run in samples.chunk_by(|a, b| a.time.until(b.time) <= traffic::MAX_INTERVAL) {
         let [start, .., end] = run else { continue };
         let mut line = String::new();
         for sample in run {
@@ -122,7 +122,7 @@ fn flows(out: &mut String, view: &View<'_>, current: Option<&Rates>) {
     out.push_str("<table id=\"by-service\" class=\"flows\"><caption>Busiest services</caption>\n");
     for service in rates.services.iter().take(SERVICES) {
         let name = plain(&service.name);
-        let search = PageParams { search: name.clone(), ..view.asked.clone() };
+        let search = PageParams { search: name.clone(), ..view.params.clone() };
         put!(out, "<tr><th><a href=\"{}#services\">{}</a></th>", search.address(), name);
         share(out, service.rate, total);
         out.push_str("<td></td></tr>\n");

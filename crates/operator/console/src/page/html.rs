@@ -48,8 +48,8 @@ pub(crate) struct Id<'a>(pub(crate) &'a str);
 
 impl Display for Id<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.split_whitespace().enumerate().try_for_each(|(place, word)| {
-            if place > 0 {
+        self.0.split_whitespace().enumerate().try_for_each(|(index, word)| {
+            if index > 0 {
                 f.write_char('_')?;
             }
             f.write_str(word)
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_cannot_bring_markup() {
+    fn values_cannot_inject_markup() {
         let (mut out, name) = (String::new(), r#"<script>"&'"#);
         put!(out, "<b title=\"{}\">{}</b>", name, format_args!("{}1", name));
         let escaped = "&lt;script&gt;&quot;&amp;&#39;";
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_have_the_names_that_people_use() {
+    fn server_names_use_the_usual_notation() {
         for (name, text) in [
             ("[198.51.100.1]:tcp:80", "198.51.100.1:80"),
             ("[2001:db8::1]:udp:53", "[2001:db8::1]:53"),

@@ -50,7 +50,7 @@ pub(crate) struct View<'a> {
     pub(crate) ipvs_overrides: &'a BTreeMap<Target, Effect>,
     /// Traffic in the last minutes.
     pub(crate) samples: &'a [Sample],
-    pub(crate) asked: PageParams,
+    pub(crate) params: PageParams,
     /// Whether the user may make changes.
     pub(crate) may_change: bool,
     /// Formats a time as `Sat Nov 21 13:51:36 2026`.
@@ -84,7 +84,7 @@ impl PageParams {
     }
 
     /// Whether one of these texts contains the search term.
-    fn finds<'t>(&self, texts: impl IntoIterator<Item = &'t str>) -> bool {
+    fn matches<'t>(&self, texts: impl IntoIterator<Item = &'t str>) -> bool {
         let wanted = self.search.to_lowercase();
         wanted.is_empty() || texts.into_iter().any(|text| text.to_lowercase().contains(&wanted))
     }
@@ -108,12 +108,13 @@ impl View<'_> {
     fn events(&self) -> Vec<(&str, &Record)> {
         let mut events = history::events(self.status, self.past);
         // A timeout and the transition that follows from it have the same cause, which is shown once.
-        let is_told = |of: &Record, by: &Record| {
+        let is_repeated = |of: &Record, by: &Record| {
             of.to.is_none()
                 && by.to.is_some()
                 && (&of.subject, &of.cause) == (&by.subject, &by.cause)
         };
-        let pairs: Vec<_> = events.windows(2).map(|pair| is_told(pair[0].1, pair[1].1)).collect();
+        let pairs: Vec<_> =
+            events.windows(2).map(|pair| is_repeated(pair[0].1, pair[1].1)).collect();
         let mut pairs = pairs.into_iter().chain([false]);
         events.retain(|_| !pairs.next().unwrap_or_default());
         events
@@ -126,14 +127,14 @@ impl View<'_> {
     /// The whole document.
     pub(crate) fn document(&self) -> String {
         let problems = cards::of(self.nodes);
-        let count = |weight| problems.iter().filter(|told| told.problem.weight == weight).count();
+        let count = |weight| problems.iter().filter(|card| card.problem.weight == weight).count();
         let (outages, degraded) = (count(Weight::Outage), count(Weight::Degraded));
-        let many = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+        let plural = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
         let verdict = match (outages, degraded) {
             (0, 0) => "No problems".to_owned(),
-            (0, _) => many(degraded, "problem"),
-            (_, 0) => many(outages, "outage"),
-            _ => format!("{}, {}", many(outages, "outage"), many(degraded, "problem")),
+            (0, _) => plural(degraded, "problem"),
+            (_, 0) => plural(outages, "outage"),
+            _ => format!("{}, {}", plural(outages, "outage"), plural(degraded, "problem")),
         };
         let (class, mark) = match (outages, degraded) {
             (0, 0) => ("fine", "✓"),
@@ -174,12 +175,12 @@ impl View<'_> {
             &[graphs::write, recent::write, services::write],
         ];
         for parts in columns {
-            let begin = out.len();
+            let start = out.len();
             out.push_str("<div>\n");
             let empty = out.len();
             parts.iter().for_each(|write| write(&mut out, self));
             if out.len() == empty {
-                out.truncate(begin);
+                out.truncate(start);
             } else {
                 out.push_str("</div>\n");
             }

@@ -23,16 +23,16 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     );
     let is_found = |group: &&Group| {
         let (route, cause) = (group.cause.route(), group.cause.describe());
-        view.asked.finds(group.paths.iter().map(|it| &*it.path).chain([&*route, &*cause]))
+        view.params.matches(group.paths.iter().map(|it| &*it.path).chain([&*route, &*cause]))
     };
     let found: Vec<_> = summary.groups.iter().filter(is_found).collect();
-    let shown = if view.asked.all { found.len() } else { SHOWN.min(found.len()) };
+    let shown = if view.params.all { found.len() } else { SHOWN.min(found.len()) };
     found[..shown].iter().for_each(|it| group(out, view, it));
     if shown < found.len() {
         put!(
             out,
             "<p class=\"more\"><a href=\"{}\">Show {} more</a></p>\n",
-            PageParams { all: true, ..view.asked.clone() }.address(),
+            PageParams { all: true, ..view.params.clone() }.address(),
             found.len() - shown
         );
     }

@@ -9,7 +9,7 @@ use super::{PageParams, View};
 use crate::nodes::Row;
 
 /// With more routers than this, the healthy ones are folded.
-const FEW: usize = 12;
+const FOLD_THRESHOLD: usize = 12;
 
 pub(super) fn write(out: &mut String, view: &View<'_>) {
     let nodes = &view.nodes.nodes;
@@ -22,16 +22,16 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         "<section id=\"routers\" class=\"n{}\">\n<header><h2>Virtual routers</h2>",
         nodes.len().min(6)
     );
-    for (place, node) in nodes.iter().enumerate() {
-        self::node(out, node, place == 0);
+    for (index, node) in nodes.iter().enumerate() {
+        self::node(out, node, index == 0);
     }
     out.push_str("</header>\n");
-    let few = rows.len() <= FEW || view.asked.all;
+    let shows_all = rows.len() <= FOLD_THRESHOLD || view.params.all;
     let wanted = |row: &&Row<'_>| {
-        if view.asked.search.is_empty() {
-            few || !row.is_well()
+        if view.params.search.is_empty() {
+            shows_all || !row.is_healthy()
         } else {
-            view.asked.finds([row.router.name.as_str(), &row.router.address])
+            view.params.matches([row.router.name.as_str(), &row.router.address])
         }
     };
     let shown: Vec<_> = rows.iter().filter(wanted).collect();
@@ -39,8 +39,8 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         self::row(out, view, row);
     }
     let folded = rows.len() - shown.len();
-    if folded > 0 && view.asked.search.is_empty() {
-        let all = PageParams { all: true, ..view.asked.clone() };
+    if folded > 0 && view.params.search.is_empty() {
+        let all = PageParams { all: true, ..view.params.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -150,8 +150,8 @@ fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>
         (false, State::Master) => " missing",
         (false, _) => "",
     };
-    for (place, item) in items.enumerate() {
-        let label = if place == 0 { "Addresses" } else { "" };
+    for (index, item) in items.enumerate() {
+        let label = if index == 0 { "Addresses" } else { "" };
         let text = item.text.split(" scope ").next().unwrap_or_default();
         put!(out, "<dt>{}</dt><dd>{}<small>{}</small></dd>", label, text, state(item));
     }
@@ -165,7 +165,7 @@ fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>
     );
     out.push_str("</dl>");
     if view.may_change {
-        orders(out, instance);
+        action_button(out, instance);
     }
     out.push_str("</div>\n");
     sum(out, view, instance, row);
@@ -221,8 +221,8 @@ fn term(out: &mut String, term: &Term) {
     );
 }
 
-fn orders(out: &mut String, instance: &Instance) {
-    let (order, text, question) = match (instance.handed_over, instance.state) {
+fn action_button(out: &mut String, instance: &Instance) {
+    let (action, text, question) = match (instance.handed_over, instance.state) {
         (true, State::Backup) if instance.settings.nopreempt => (
             "reclaim",
             "Rejoin the election",
@@ -236,7 +236,7 @@ fn orders(out: &mut String, instance: &Instance) {
         out,
         "<p><button type=\"button\" data-post=\"/v1/instances/{}/{}\" data-ask=\"{} {}.\">{}</button></p>",
         Encoded(&instance.name),
-        order,
+        action,
         instance.name,
         question,
         text

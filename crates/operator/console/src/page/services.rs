@@ -13,13 +13,13 @@ use super::{PageParams, View};
 use crate::problems;
 
 /// With more services than this, the healthy ones are folded.
-const FEW: usize = 24;
+const FOLD_THRESHOLD: usize = 24;
 /// With more frontends than this, those that are open are folded.
 const FRONTENDS: usize = 6;
 /// Number of servers per service that are shown by default, and the maximum number of squares.
 const SERVERS: usize = 48;
 /// Maximum number of servers on the page. The search finds the others.
-const MOST: usize = 500;
+const MAX_SERVERS: usize = 500;
 
 /// A backend or a virtual server.
 struct Service<'a> {
@@ -38,7 +38,7 @@ struct Service<'a> {
 enum Condition {
     Up,
     /// Drained or disabled on purpose.
-    Resting,
+    OutOfService,
     Unknown,
     Down,
 }
@@ -108,11 +108,11 @@ impl<'a> Service<'a> {
         self.servers.iter().filter(|server| server.is_withdrawn).count()
     }
 
-    fn is_found(&self, asked: &PageParams) -> bool {
-        asked.finds([self.name, &plain(self.name)])
+    fn is_found(&self, params: &PageParams) -> bool {
+        params.matches([self.name, &plain(self.name)])
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.down.is_none() && self.count(Condition::Down) == 0
     }
 }
@@ -120,9 +120,11 @@ impl<'a> Service<'a> {
 impl<'a> Server<'a> {
     fn of_real(server: &'a RealServer, overrides: Option<&'a Effect>) -> Self {
         let (condition, word) = match (server.order, server.state) {
-            (Some(Override::Drain { finished: true, .. }), _) => (Condition::Resting, "DRAINED"),
-            (Some(Override::Drain { .. }), _) => (Condition::Resting, "DRAINING"),
-            (Some(Override::Disable), _) => (Condition::Resting, "DISABLED"),
+            (Some(Override::Drain { finished: true, .. }), _) => {
+                (Condition::OutOfService, "DRAINED")
+            }
+            (Some(Override::Drain { .. }), _) => (Condition::OutOfService, "DRAINING"),
+            (Some(Override::Disable), _) => (Condition::OutOfService, "DISABLED"),
             (_, Health::Up) => (Condition::Up, "UP"),
             (_, Health::Unknown) => (Condition::Unknown, "UNKNOWN"),
             (_, Health::Down) => (Condition::Down, "DOWN"),
@@ -146,7 +148,7 @@ impl<'a> Server<'a> {
     fn of_proxy(server: &'a proxy::Server, now: Timestamp) -> Self {
         let condition = match server.state.split(' ').next().unwrap_or_default() {
             "DOWN" => Condition::Down,
-            "MAINT" | "DRAIN" | "NOLB" => Condition::Resting,
+            "MAINT" | "DRAIN" | "NOLB" => Condition::OutOfService,
             _ => Condition::Up,
         };
         let withdrawal = problems::withdrawal(server);
@@ -166,8 +168,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    fn is_found(&self, asked: &PageParams) -> bool {
-        asked.finds([self.name, &self.address, &plain(self.name)])
+    fn is_found(&self, params: &PageParams) -> bool {
+        params.matches([self.name, &self.address, &plain(self.name)])
     }
 }
 
@@ -190,17 +192,19 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         <input id=\"q\" name=\"q\" type=\"search\" placeholder=\"Search {} servers\" value=\"{}\" autocomplete=\"off\"></form></header>\n",
         view.here(),
         servers,
-        view.asked.search
+        view.params.search
     );
     status.proxies.iter().for_each(|proxy| frontends(out, view, proxy));
-    let few = services.len() <= FEW || view.asked.all;
-    let is_searching = !view.asked.search.is_empty();
+    let shows_all = services.len() <= FOLD_THRESHOLD || view.params.all;
+    let is_searching = !view.params.search.is_empty();
     let wanted = |service: &&Service<'_>| match is_searching {
         true => {
-            service.is_found(&view.asked)
-                || service.servers.iter().any(|server| server.is_found(&view.asked))
+            service.is_found(&view.params)
+                || service.servers.iter().any(|server| server.is_found(&view.params))
         }
-        false => few || !service.is_well() || service.overridden() + service.withdrawn() > 0,
+        false => {
+            shows_all || !service.is_healthy() || service.overridden() + service.withdrawn() > 0
+        }
     };
     let shown: Vec<_> = services.iter().filter(wanted).collect();
     if !shown.is_empty() {
@@ -208,13 +212,13 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             "<p class=\"labels\" aria-hidden=\"true\"><span></span><span></span><span>servers up</span><span>open</span></p>\n",
         );
     }
-    let mut left = MOST;
+    let mut left = MAX_SERVERS;
     for service in &shown {
         self::service(out, view, service, shown.len() == 1, &mut left);
     }
     let folded = services.len() - shown.len();
     if is_searching {
-        let all = PageParams { search: String::new(), ..view.asked.clone() };
+        let all = PageParams { search: String::new(), ..view.params.clone() };
         let what = if shown.is_empty() { "No matches." } else { "" };
         put!(
             out,
@@ -223,7 +227,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             all.address()
         );
     } else if folded > 0 {
-        let all = PageParams { all: true, ..view.asked.clone() };
+        let all = PageParams { all: true, ..view.params.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -237,9 +241,9 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
 }
 
 fn frontends(out: &mut String, view: &View<'_>, proxy: &ProxyStatus) {
-    let is_wanted = |it: &&proxy::Frontend| match view.asked.search.is_empty() {
-        true => proxy.frontends.len() <= FRONTENDS || view.asked.all || it.state != "OPEN",
-        false => view.asked.finds([it.name.as_str()]),
+    let is_wanted = |it: &&proxy::Frontend| match view.params.search.is_empty() {
+        true => proxy.frontends.len() <= FRONTENDS || view.params.all || it.state != "OPEN",
+        false => view.params.matches([it.name.as_str()]),
     };
     let shown: Vec<_> = proxy.frontends.iter().filter(is_wanted).collect();
     out.push_str("<ul class=\"frontends\">\n");
@@ -256,8 +260,8 @@ fn frontends(out: &mut String, view: &View<'_>, proxy: &ProxyStatus) {
         );
     }
     let folded = proxy.frontends.len() - shown.len();
-    if folded > 0 && view.asked.search.is_empty() {
-        let all = PageParams { all: true, ..view.asked.clone() };
+    if folded > 0 && view.params.search.is_empty() {
+        let all = PageParams { all: true, ..view.params.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -278,15 +282,15 @@ fn service(
     left: &mut usize,
 ) {
     let up = service.count(Condition::Up);
-    let class = match (service.down, service.is_well()) {
+    let class = match (service.down, service.is_healthy()) {
         (Some(_), _) => "bad",
         (None, false) => "warn",
         (None, true) => "",
     };
-    let is_searching = !view.asked.search.is_empty();
+    let is_searching = !view.params.search.is_empty();
     let count = |count, what| if count == 0 { String::new() } else { format!(", {count} {what}") };
     // Search results are expanded, unless several services match by name.
-    let is_open = is_searching && (is_only || !service.is_found(&view.asked));
+    let is_open = is_searching && (is_only || !service.is_found(&view.params));
     put!(
         out,
         "<details id=\"{}-{}\" class=\"{}\"{}><summary><span class=\"name\"><b>{}</b> <small>{}{}</small></span>",
@@ -321,8 +325,8 @@ fn squares(out: &mut String, service: &Service<'_>) {
     if all > SERVERS {
         let share = |condition| service.count(condition) as f64 / all as f64 * 100.0;
         // One failed server among thousands must be visible.
-        let least = if service.count(Condition::Down) > 0 { 4.0 } else { 0.0 };
-        let (up, down) = (share(Condition::Up), share(Condition::Down).max(least));
+        let minimum = if service.count(Condition::Down) > 0 { 4.0 } else { 0.0 };
+        let (up, down) = (share(Condition::Up), share(Condition::Down).max(minimum));
         put!(
             out,
             "<svg class=\"servers\" height=\"12\" aria-hidden=\"true\"><rect class=\"resting\" width=\"100%\" y=\"4\" height=\"4\"/>\
@@ -336,17 +340,17 @@ fn squares(out: &mut String, service: &Service<'_>) {
     out.push_str("<svg class=\"servers\" height=\"12\" aria-hidden=\"true\">");
     // A few squares have a fixed size; many share the width.
     let (unit, pitch) = if all > 8 { ("%", 100.0 / all as f64) } else { ("", 8.0) };
-    for (place, server) in service.servers.iter().enumerate() {
+    for (index, server) in service.servers.iter().enumerate() {
         let (class, y, height) = match server.condition {
             Condition::Up => ("up", 4, 4),
-            Condition::Resting | Condition::Unknown => ("resting", 4, 4),
+            Condition::OutOfService | Condition::Unknown => ("resting", 4, 4),
             Condition::Down => ("down", 0, 12),
         };
         put!(
             out,
             "<rect class=\"{}\" x=\"{}{}\" width=\"{}{}\" y=\"{}\" height=\"{}\"/>",
             class,
-            format_args!("{:.1}", place as f64 * pitch),
+            format_args!("{:.1}", index as f64 * pitch),
             unit,
             format_args!("{:.1}", pitch * 0.75),
             unit,
@@ -358,12 +362,12 @@ fn squares(out: &mut String, service: &Service<'_>) {
 }
 
 fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut usize) {
-    let is_searching = !view.asked.search.is_empty();
-    let few = service.servers.len() <= SERVERS;
-    let is_found = service.is_found(&view.asked);
+    let is_searching = !view.params.search.is_empty();
+    let shows_all = service.servers.len() <= SERVERS;
+    let is_found = service.is_found(&view.params);
     let wanted = |server: &&Server<'_>| match is_searching {
-        true => is_found || server.is_found(&view.asked),
-        false => few || server.condition != Condition::Up || server.overrides.is_some(),
+        true => is_found || server.is_found(&view.params),
+        false => shows_all || server.condition != Condition::Up || server.overrides.is_some(),
     };
     let mut shown: Vec<_> = service.servers.iter().filter(wanted).collect();
     shown.arrange_by_key(|server| std::cmp::Reverse(server.condition as u8));
@@ -377,8 +381,8 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
         out.push_str("</tbody></table>\n");
     }
     let folded = service.servers.len() - shown.len();
-    let all = PageParams { search: plain(service.name), ..view.asked.clone() };
-    if folded > 0 && all.search == view.asked.search {
+    let all = PageParams { search: plain(service.name), ..view.params.clone() };
+    if folded > 0 && all.search == view.params.search {
         put!(out, "<p class=\"more\">{} more: use the search to find them.</p>\n", folded);
     } else if folded > 0 {
         put!(
@@ -393,7 +397,7 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
 fn server(out: &mut String, view: &View<'_>, service: &Service<'_>, server: &Server<'_>) {
     let class = match server.condition {
         Condition::Up => "up",
-        Condition::Resting | Condition::Unknown => "resting",
+        Condition::OutOfService | Condition::Unknown => "resting",
         Condition::Down => "down",
     };
     put!(
@@ -428,7 +432,7 @@ fn server(out: &mut String, view: &View<'_>, service: &Service<'_>, server: &Ser
 
 /// Opens [`DIALOG`].
 fn button(out: &mut String, service: &Service<'_>, server: &Server<'_>) {
-    let verb = if server.condition == Condition::Resting { "enable" } else { "drain" };
+    let verb = if server.condition == Condition::OutOfService { "enable" } else { "drain" };
     put!(out, "<td><button type=\"button\" data-verb=\"{}\"", verb);
     if server.is_real {
         let label = plain(&format!("{} of {}", server.name, service.name));

@@ -12,21 +12,21 @@ use crate::nodes;
 
 const NOW: Timestamp = Timestamp::from_micros(1_000_000_000_000);
 
-fn page(status: &Status, asked: PageParams, may_change: bool) -> String {
-    page_after(status, &[], asked, may_change)
+fn page(status: &Status, params: PageParams, may_change: bool) -> String {
+    page_after(status, &[], params, may_change)
 }
 
-fn page_after(status: &Status, past: &[Entry], asked: PageParams, may_change: bool) -> String {
+fn page_after(status: &Status, past: &[Entry], params: PageParams, may_change: bool) -> String {
     let here = nodes::here(status, past, NOW);
     let nodes = Nodes { nodes: vec![here], problems: Vec::new() };
-    page_of(status, &nodes, past, asked, may_change)
+    page_of(status, &nodes, past, params, may_change)
 }
 
 fn page_of(
     status: &Status,
     nodes: &Nodes,
     past: &[Entry],
-    asked: PageParams,
+    params: PageParams,
     may_change: bool,
 ) -> String {
     let local_time = |time: Timestamp| sys::logging::local_time(time.secs());
@@ -39,7 +39,7 @@ fn page_of(
         recent: &Default::default(),
         ipvs_overrides,
         samples: &[],
-        asked,
+        params,
         may_change,
         local_time,
         now: NOW,
@@ -97,7 +97,7 @@ fn farm(services: usize) -> Status {
 }
 
 #[test]
-fn virtual_servers_of_tcp_and_udp_are_told_apart() {
+fn tcp_and_udp_virtual_servers_are_distinguished() {
     let mut status = farm(1);
     let dns = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
     (dns.name, dns.protocol) = ("[10.1.0.0]:udp:53".into(), "udp".into());
@@ -107,7 +107,7 @@ fn virtual_servers_of_tcp_and_udp_are_told_apart() {
 }
 
 #[test]
-fn the_state_is_text_and_nothing_runs_within_the_page() {
+fn page_escapes_names_and_has_no_inline_code() {
     let hostile = "<img src=x onerror=alert(1)>";
     let mut status = instances(["WEB".to_owned(), hostile.to_owned()], State::Master);
     status.proxies = vec![ProxyStatus {
@@ -142,7 +142,7 @@ fn a_route_that_a_master_lacks_is_a_problem() {
 }
 
 #[test]
-fn what_several_nodes_tell_weighs_as_on_the_worst() {
+fn problem_of_several_nodes_has_the_worst_weight() {
     let node = |weight| control::overview::Node {
         problems: vec![Problem { weight, ..Problem::default() }],
         ..Default::default()
@@ -186,7 +186,7 @@ fn a_node_in_fault_has_one_card() {
 }
 
 #[test]
-fn changes_are_offered_to_those_who_may_make_them() {
+fn buttons_need_write_access() {
     let status = instances(["WEB".to_owned()], State::Master);
     let offers =
         |may_change| page(&status, PageParams::default(), may_change).contains("/handover");
@@ -194,7 +194,7 @@ fn changes_are_offered_to_those_who_may_make_them() {
 }
 
 #[test]
-fn overrides_are_never_folded_and_say_who_made_them() {
+fn overrides_are_never_folded_and_show_their_author() {
     let mut status = farm(100);
     let real = &mut status.balancing.as_mut().unwrap().virtual_servers[0].real_servers[3];
     real.order = Some(control::balancing::Override::Drain { deadline_in: None, finished: false });
@@ -223,7 +223,7 @@ fn overrides_are_never_folded_and_say_who_made_them() {
 }
 
 #[test]
-fn of_thousands_of_servers_those_that_are_down_are_shown() {
+fn large_farm_shows_only_servers_that_are_down() {
     let status = farm(500);
     let folded = page(&status, PageParams::default(), false);
     assert!(folded.contains("10.1.1.0:80") && !folded.contains("10.1.0.3:80"), "{folded}");
@@ -241,7 +241,7 @@ fn of_thousands_of_servers_those_that_are_down_are_shown() {
 }
 
 #[test]
-fn of_hundreds_of_instances_those_that_are_well_are_folded() {
+fn healthy_instances_are_folded_if_there_are_many() {
     let names = (0..500).map(|number| format!("VI_{number:03}"));
     let mut status = instances(names, State::Master);
     status.failover.as_mut().unwrap().instances[77].state = State::Fault;
@@ -253,7 +253,7 @@ fn of_hundreds_of_instances_those_that_are_well_are_folded() {
 }
 
 #[test]
-fn the_past_before_a_restart_is_shown() {
+fn events_before_a_restart_are_shown() {
     let entry = |role: &str, to: Option<&str>, message: &str| Entry {
         number: 1,
         node: "lb1".into(),

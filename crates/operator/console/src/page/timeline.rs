@@ -12,7 +12,7 @@ use crate::nodes::Row;
 const SPANS: [(u64, &str); 5] =
     [(600, "10 min"), (3600, "1 h"), (21_600, "6 h"), (86_400, "1 day"), (604_800, "7 days")];
 /// Number of routers that are drawn.
-const DRAWN: usize = 8;
+const MAX_ROUTERS: usize = 8;
 /// Number of events that are listed by default, and with `all`.
 const MAX_SHOWN: [usize; 2] = [10, 200];
 
@@ -27,7 +27,7 @@ struct Window {
 
 impl Window {
     /// The position of a time in the range, in percent.
-    fn place(&self, time: Timestamp) -> f64 {
+    fn position(&self, time: Timestamp) -> f64 {
         self.from.until(time) / self.from.until(self.to) * 100.0
     }
 }
@@ -36,13 +36,13 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     let mut rows = Row::all(&view.nodes.nodes);
     let mut events = view.events();
     let last = events.last().map(|(_, record)| record.time);
-    if !view.asked.search.is_empty() {
+    if !view.params.search.is_empty() {
         events.retain(|(_, record)| {
             let subject = record.subject.as_deref().unwrap_or_default();
-            view.asked.finds([subject, &plain(subject), &record.message])
+            view.params.matches([subject, &plain(subject), &record.message])
         });
     }
-    let span = view.asked.span.unwrap_or_else(|| fitting(view, &rows, last));
+    let span = view.params.span.unwrap_or_else(|| default_span(view, &rows, last));
     let from =
         Timestamp::from_micros(view.now.micros.saturating_sub(span.saturating_mul(1_000_000)));
     let window = Window { from, to: view.now };
@@ -54,12 +54,12 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         "<section id=\"timeline\">\n<header><h2>Timeline</h2><nav aria-label=\"Time range\">",
     );
     for (seconds, name) in SPANS {
-        let asked = PageParams { span: Some(seconds), ..view.asked.clone() };
+        let params = PageParams { span: Some(seconds), ..view.params.clone() };
         let current = if seconds == span { "true" } else { "false" };
         put!(
             out,
             "<a href=\"{}#timeline\" aria-current=\"{}\">{}</a>",
-            asked.address(),
+            params.address(),
             current,
             name
         );
@@ -69,12 +69,12 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     marks(out, &events, &window);
     axis(out, view, &window);
     out.push_str("</div>\n");
-    tell(out, view, &events);
+    event_list(out, view, &events);
     out.push_str("</section>\n");
 }
 
 /// The shortest length that includes the last change.
-fn fitting(view: &View<'_>, rows: &[Row<'_>], last: Option<Timestamp>) -> u64 {
+fn default_span(view: &View<'_>, rows: &[Row<'_>], last: Option<Timestamp>) -> u64 {
     let states = rows.iter().flat_map(|row| row.cells.iter().flatten());
     let states = states.flat_map(|router| router.states.last()).map(|period| period.since);
     let last = states.chain(last).max().unwrap_or(view.now).until(view.now);
@@ -84,13 +84,13 @@ fn fitting(view: &View<'_>, rows: &[Row<'_>], last: Option<Timestamp>) -> u64 {
 
 /// Keeps the routers that match the search. If there are many, keeps only those that changed within the window.
 fn select(rows: &mut Vec<Row<'_>>, view: &View<'_>, window: &Window) {
-    rows.retain(|row| view.asked.finds([row.router.name.as_str(), &row.router.address]));
-    if rows.len() > DRAWN {
+    rows.retain(|row| view.params.matches([row.router.name.as_str(), &row.router.address]));
+    if rows.len() > MAX_ROUTERS {
         rows.retain(|row| {
             let mut changes = row.cells.iter().flatten().flat_map(|router| &router.states);
             changes.any(|period| period.since > window.from)
         });
-        rows.truncate(DRAWN);
+        rows.truncate(MAX_ROUTERS);
     }
 }
 
@@ -99,7 +99,7 @@ fn draw(out: &mut String, view: &View<'_>, rows: &[Row<'_>], window: &Window) {
         put!(out, "<h3>{}</h3>", row.router.name);
         for (router, node) in row.cells.iter().zip(&view.nodes.nodes) {
             let lane = match router {
-                _ if node.silent.is_some() => remembered(view, row, node, router.is_some()),
+                _ if node.silent.is_some() => unreachable_lane(view, row, node, router.is_some()),
                 Some(router) => router.states.iter().map(|it| (it.since, Some(it.state))).collect(),
                 None => Vec::new(),
             };
@@ -118,8 +118,8 @@ fn draw(out: &mut String, view: &View<'_>, rows: &[Row<'_>], window: &Window) {
             for (&(since, state), end) in
                 lane.iter().zip(ends).filter(|(_, end)| *end > window.from)
             {
-                let begin = since.max(window.from);
-                bar(out, state, window.place(begin), window.place(end), &view.clock(begin));
+                let start = since.max(window.from);
+                bar(out, state, window.position(start), window.position(end), &view.clock(start));
             }
             out.push_str("</svg>\n");
         }
@@ -127,12 +127,12 @@ fn draw(out: &mut String, view: &View<'_>, rows: &[Row<'_>], window: &Window) {
 }
 
 /// The lane of an unreachable node: its states until its last response, then what its adverts show.
-fn remembered(view: &View<'_>, row: &Row<'_>, node: &Node, was_heard: bool) -> Lane {
+fn unreachable_lane(view: &View<'_>, row: &Row<'_>, node: &Node, has_adverts: bool) -> Lane {
     let mut lane = Lane::new();
     if let Some((time, routers)) = &node.last_known {
         match routers.iter().find(|it| it.is_same(row.router)) {
             Some(router) => lane.extend(router.states.iter().map(|it| (it.since, Some(it.state)))),
-            None if was_heard => {}
+            None if has_adverts => {}
             None => return lane,
         }
         lane.push((*time, None));
@@ -155,8 +155,9 @@ fn last_mastership(view: &View<'_>, row: &Row<'_>, node: &Node) -> Option<(Times
     let (snapshot, ours) = (view.status.failover.as_ref()?, (*row.cells.first()?)?);
     let instance = snapshot.instances.iter().find(|it| it.name == ours.name)?;
     let [peer] = &instance.peers[..] else { return None };
-    let is_its = node.address == Some(peer.address) || node.sources.contains(&peer.address);
-    let ago = peer.heard_ago.filter(|_| is_its)?;
+    let is_node_address =
+        node.address == Some(peer.address) || node.sources.contains(&peer.address);
+    let ago = peer.heard_ago.filter(|_| is_node_address)?;
     let last_advert =
         Timestamp::from_micros(snapshot.time.micros.saturating_sub((ago * 1e6) as u64));
     let period = ours.states.iter().rfind(|it| it.since <= last_advert)?;
@@ -197,7 +198,7 @@ fn marks(out: &mut String, events: &[(&str, &Record)], window: &Window) {
         bad.len()
     );
     for record in bad {
-        let x = window.place(record.time);
+        let x = window.position(record.time);
         put!(
             out,
             "<rect class=\"mark\" x=\"{}%\" width=\"2\" height=\"12\"><title>{}</title></rect>",
@@ -221,8 +222,8 @@ fn axis(out: &mut String, view: &View<'_>, window: &Window) {
 }
 
 /// The latest events, newest first.
-fn tell(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
-    let shown = MAX_SHOWN[usize::from(view.asked.all)];
+fn event_list(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
+    let shown = MAX_SHOWN[usize::from(view.params.all)];
     out.push_str("<ol class=\"events\">\n");
     for (role, record) in events.iter().rev().take(shown) {
         let class = match record.severity {
@@ -263,8 +264,8 @@ fn tell(out: &mut String, view: &View<'_>, events: &[(&str, &Record)]) {
         out.push_str("</div></li>\n");
     }
     out.push_str("</ol>\n");
-    if events.len() > shown && !view.asked.all {
-        let all = PageParams { all: true, ..view.asked.clone() };
+    if events.len() > shown && !view.params.all {
+        let all = PageParams { all: true, ..view.params.clone() };
         put!(
             out,
             "<p class=\"more\"><a href=\"{}\">Show {} more events</a></p>\n",

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use keepalived_conf::model::{Family, Network};
 use netlink::ipvs::Forwarding;
 
-use super::{Complaint, Subject};
+use super::{HostFinding, Subject};
 
-pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     let servers = &subject.model.virtual_servers;
     if servers.is_empty() {
         return;
@@ -21,9 +21,9 @@ pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .iter()
             .filter(|it| it.family == family)
             .any(|it| it.real_servers.iter().any(|real| real.forwarding == Forwarding::Nat));
-        if nat && subject.facts.number(setting) == Some(0) {
+        if nat && subject.host.number(setting) == Some(0) {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "no-forwarding",
                     format!("{} is 0, but real servers use NAT", setting.replace('/', ".")),
                     "Responses from the real servers are not forwarded, so connections time out.",
@@ -41,20 +41,20 @@ pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 /// Settings that must come before forwarding: with it the kernel drops the default routes that routers have advertised.
 fn keep_routes(subject: &Subject<'_>, family: Family) -> String {
     let is_routed = |it: &Network| matches!(it.address, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
-    let all = subject.facts.interfaces.iter().filter(|_| family == Family::V6);
+    let all = subject.host.interfaces.iter().filter(|_| family == Family::V6);
     all.filter(|it| it.addresses.iter().any(is_routed))
         .map(|it| format!("net/ipv6/conf/{}/accept_ra", it.name))
-        .filter(|setting| subject.facts.number(setting) == Some(1))
+        .filter(|setting| subject.host.number(setting) == Some(1))
         .map(|setting| setting + "=2 ")
         .collect()
 }
 
-fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let Some(modules) = &subject.facts.balancing else { return };
+fn modules(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let Some(modules) = &subject.host.balancing else { return };
     let Some(available) = &modules.available else {
         if !modules.is_loaded {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "no-ipvs",
                     "IPVS is not loaded, and modules cannot be loaded here",
                     "No virtual_server works.",
@@ -66,7 +66,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     };
     if !modules.is_loaded && !available.contains("ip_vs") {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "no-ipvs",
                 "the kernel has no IPVS",
                 "No virtual_server works. Minimal kernels for virtual machines omit IPVS.",
@@ -84,7 +84,7 @@ fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         .collect();
     if !missing.is_empty() {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "no-scheduler",
                 format!("the kernel has no scheduler {}", missing.join(", ")),
                 "The kernel rejects the virtual servers that use it.",

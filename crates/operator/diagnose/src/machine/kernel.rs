@@ -4,7 +4,7 @@ use keepalived_conf::model::Model;
 use keepalived_conf::model::balancer::Service;
 use keepalived_conf::model::vrrp::Auth;
 
-use super::{Complaint, Subject};
+use super::{HostFinding, Subject};
 
 /// The first version that records which program added an address.
 pub const MARKS: (u32, u32) = (5, 18);
@@ -13,12 +13,12 @@ const OLDEST: (u32, u32) = (5, 3);
 /// The first version with ranges in concatenated nftables keys, which `nftables_ipvs` uses.
 const CONCATENATED_RANGES: (u32, u32) = (5, 6);
 
-pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let Some((major, minor)) = subject.facts.kernel else { return };
+pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let Some((major, minor)) = subject.host.kernel else { return };
     // This comes first because its remedy also covers `OLDEST`.
     if (major, minor) < CONCATENATED_RANGES && uses_nftables_ipvs(subject.model) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "old-kernel",
                 format!("Linux {major}.{minor} is too old for `nftables_ipvs`"),
                 "The kernel rejects the rules that mark packets, so virtual server groups get no traffic.",
@@ -27,7 +27,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     } else if (major, minor) < OLDEST {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "old-kernel",
                 format!("Linux {major}.{minor} is too old"),
                 "Standfast cannot supervise its processes.",
@@ -36,7 +36,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     } else if (major, minor) < MARKS && !subject.model.vrrp.is_empty() {
         found.push(
-            Complaint::advice(
+            HostFinding::advice(
                 "unmarked-addresses",
                 format!("Linux {major}.{minor} does not record which program added an address"),
                 "If the whole daemon is killed, the next one mistakes a leftover virtual IP for a static \
@@ -53,33 +53,33 @@ fn uses_nftables_ipvs(model: &Model) -> bool {
         && model.virtual_servers.iter().any(|it| matches!(it.service, Service::Group(_)))
 }
 
-pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    if subject.facts.clock_is_kept != Some(false) {
+pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    if subject.host.clock_is_kept != Some(false) {
         return;
     }
     let what = "the clock is not synchronized";
     let stamped = subject.model.vrrp.iter().any(|it| matches!(it.auth, Auth::Hmac(_)));
-    let complaint = if stamped {
+    let finding = if stamped {
         let why = "auth_hmac drops adverts with a wrong timestamp, so the nodes stop accepting each \
              other's adverts.";
-        Complaint::error("clock-not-kept", what, why)
+        HostFinding::error("clock-not-kept", what, why)
     } else {
         let why = "Logs of different nodes cannot be compared, and certificates are validated against a wrong date.";
-        Complaint::warning("clock-not-kept", what, why)
+        HostFinding::warning("clock-not-kept", what, why)
     };
-    found.push(complaint.fix(if subject.facts.lacks_timekeeper {
+    found.push(finding.fix(if subject.host.lacks_timekeeper {
         "install chrony or another NTP client"
     } else {
         "timedatectl set-ntp true"
     }));
 }
 
-pub(super) fn disks(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let Some(first) = subject.facts.full_folders.first() else { return };
+pub(super) fn disks(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let Some(first) = subject.host.full_folders.first() else { return };
     found.push(
-        Complaint::error(
+        HostFinding::error(
             "disk-full",
-            format!("no space left in {}", subject.facts.full_folders.join(", ")),
+            format!("no space left in {}", subject.host.full_folders.join(", ")),
             "The disk is full: files saved now end up empty or truncated, and logs are lost.",
         )
         .fix(format!("df -h {first}"))
@@ -87,19 +87,19 @@ pub(super) fn disks(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     );
 }
 
-pub(super) fn capabilities(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+pub(super) fn capabilities(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     let needs = |name: &str| match name {
         "NET_ADMIN" => !subject.model.vrrp.is_empty() || !subject.model.virtual_servers.is_empty(),
         "NET_RAW" => !subject.model.vrrp.is_empty(),
         _ => subject.proxy.is_some(),
     };
-    let missing: Vec<&str> = subject.facts.denied.iter().copied().filter(|it| needs(it)).collect();
+    let missing: Vec<&str> = subject.host.denied.iter().copied().filter(|it| needs(it)).collect();
     if missing.is_empty() {
         return;
     }
     let options: Vec<String> = missing.iter().map(|name| format!("--cap-add {name}")).collect();
     found.push(
-        Complaint::error(
+        HostFinding::error(
             "capabilities-denied",
             format!("missing capabilities: {}", missing.join(" and ")),
             "The container or service was started without them, so adding addresses, sending adverts or \

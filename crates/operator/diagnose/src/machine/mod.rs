@@ -38,7 +38,7 @@ pub enum Severity {
 
 /// A problem of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Complaint {
+pub struct HostFinding {
     /// Its stable name, as in `firewall-drops-vrrp`.
     pub name: &'static str,
     pub severity: Severity,
@@ -50,7 +50,7 @@ pub struct Complaint {
     pub remedy: Vec<String>,
 }
 
-impl Complaint {
+impl HostFinding {
     fn new(severity: Severity, name: &'static str, what: impl Into<String>, why: &str) -> Self {
         Self { name, severity, what: what.into(), why: why.to_owned(), remedy: Vec::new() }
     }
@@ -70,11 +70,11 @@ impl Complaint {
     fn fix(mut self, command: impl Into<String>) -> Self {
         let command = command.into();
         let settings = command.strip_prefix("sysctl -w ").filter(|it| !it.contains("&&"));
-        let lasts = settings.map(|settings| {
+        let persist = settings.map(|settings| {
             format!("printf '%s\\n' {settings} >>/etc/sysctl.d/60-standfast.conf     # persist across reboots")
         });
         self.remedy.push(command);
-        self.remedy.extend(lasts);
+        self.remedy.extend(persist);
         self
     }
 }
@@ -82,7 +82,7 @@ impl Complaint {
 /// A host and its configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    pub facts: &'a HostSnapshot,
+    pub host: &'a HostSnapshot,
     /// keepalived.conf
     pub model: &'a Model,
     /// haproxy.cfg, if it can be used.
@@ -90,11 +90,11 @@ pub struct Subject<'a> {
 }
 
 /// An area's name, its check, and whether it applies to the configuration.
-type Area = (&'static str, fn(&Subject<'_>, &mut Vec<Complaint>), fn(&Subject<'_>) -> bool);
+type Area = (&'static str, fn(&Subject<'_>, &mut Vec<HostFinding>), fn(&Subject<'_>) -> bool);
 
 /// The areas, in the order in which they are checked.
 const AREAS: [Area; 15] = [
-    ("programs", programs::rivals, |_| true),
+    ("programs", programs::services, |_| true),
     ("firewall", network::firewall, |it| !it.model.vrrp.is_empty()),
     ("interfaces", network::interfaces, |it| it.routers().next().is_some()),
     ("duplicate addresses", network::duplicates, |it| it.routers().next().is_some()),
@@ -108,30 +108,30 @@ const AREAS: [Area; 15] = [
     ("IPVS", balancing::balancing, |it| !it.model.virtual_servers.is_empty()),
     ("scripts", programs::scripts, |it| commands_of(it.model).next().is_some()),
     ("proxy", proxy::proxy, |it| it.proxy.is_some()),
-    ("certificates", proxy::certificates, |it| !it.facts.certificates.is_empty()),
+    ("certificates", proxy::certificates, |it| !it.host.certificates.is_empty()),
 ];
 
 /// The result of checking a host.
 #[derive(Clone, Debug, Default)]
 pub struct Examination {
     /// The problems, worst first.
-    pub complaints: Vec<Complaint>,
+    pub findings: Vec<HostFinding>,
     /// The areas that apply to the configuration and have no problem.
-    pub fine: Vec<&'static str>,
+    pub passed: Vec<&'static str>,
 }
 
 /// Checks all areas.
 #[must_use]
 pub fn examine(subject: &Subject<'_>) -> Examination {
     let mut result = Examination::default();
-    for (area, look, applies) in AREAS {
-        let before = result.complaints.len();
-        look(subject, &mut result.complaints);
-        let is_seen = subject.facts.unseen.iter().all(|(unseen, _)| *unseen != area);
-        if result.complaints.len() == before && is_seen && applies(subject) {
-            result.fine.push(area);
+    for (area, check, applies) in AREAS {
+        let before = result.findings.len();
+        check(subject, &mut result.findings);
+        let was_checked = subject.host.unseen.iter().all(|(unseen, _)| *unseen != area);
+        if result.findings.len() == before && was_checked && applies(subject) {
+            result.passed.push(area);
         }
     }
-    result.complaints.sort_by_key(|it| std::cmp::Reverse(it.severity));
+    result.findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
     result
 }

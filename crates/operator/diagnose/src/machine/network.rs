@@ -7,11 +7,11 @@ use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Address, Family, Instance};
 
 use super::snapshot::Interface;
-use super::{Complaint, Subject};
+use super::{HostFinding, Subject};
 
 /// Rules that drop adverts, BFD or clients.
-pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    for barrier in &subject.facts.barriers {
+pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    for barrier in &subject.host.barriers {
         let (first, rest) = barrier.consequence().split_at(1);
         let mut why = format!("{}{rest}.", first.to_uppercase());
         let remedy = barrier.remedy();
@@ -19,14 +19,15 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             why += " The command below lasts until the next firewall reload or reboot. Add the accept rule to \
                  the permanent configuration too.";
         }
-        found.push(Complaint::error("firewall-drops-vrrp", barrier.to_string(), &why).fix(remedy));
+        found
+            .push(HostFinding::error("firewall-drops-vrrp", barrier.to_string(), &why).fix(remedy));
     }
-    for (address, place) in &subject.facts.closed {
+    for (address, location) in &subject.host.closed {
         let port = address.port();
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "firewall-drops-clients",
-                format!("the firewall drops connections to {address}: {place}"),
+                format!("the firewall drops connections to {address}: {location}"),
                 "While this node is MASTER or announced, clients cannot reach the proxy, and this does not \
                  trigger a failover. Open the port in the firewall's configuration, or use one of these \
                  commands, which open it for all sources and addresses.",
@@ -35,59 +36,60 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix(firewalld(&format!("--add-port={port}/tcp"))),
         );
     }
-    closed_to_bfd(subject, found);
-    let (Some(kept), Some(most)) =
-        (subject.facts.tracked_connections, subject.facts.number("net/netfilter/nf_conntrack_max"))
+    blocked_bfd_ports(subject, found);
+    let (Some(entries), Some(limit)) =
+        (subject.host.tracked_connections, subject.host.number("net/netfilter/nf_conntrack_max"))
     else {
         return;
     };
-    if most > 0 && kept * 10 >= most * 9 {
+    if limit > 0 && entries * 10 >= limit * 9 {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "connection-table-full",
-                format!("the conntrack table has {kept} entries, and the limit is {most}"),
+                format!("the conntrack table has {entries} entries, and the limit is {limit}"),
                 "Above the limit, the kernel drops new connections to all services.",
             )
-            .fix(format!("sysctl -w net.netfilter.nf_conntrack_max={}", most * 4)),
+            .fix(format!("sysctl -w net.netfilter.nf_conntrack_max={}", limit * 4)),
         );
     }
 }
 
-fn closed_to_bfd(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let mut tell = |port: u16, complaint: Complaint| {
-        let complaint = complaint.fix(format!("ufw allow {port}/udp"));
-        found.push(complaint.fix(firewalld(&format!("--add-port={port}/udp"))));
+fn blocked_bfd_ports(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let mut report = |port: u16, finding: HostFinding| {
+        let finding = finding.fix(format!("ufw allow {port}/udp"));
+        found.push(finding.fix(firewalld(&format!("--add-port={port}/udp"))));
     };
-    for (port, place) in &subject.facts.closed_bfd {
-        let what = format!("the firewall drops BFD on UDP port {port}: {place}");
+    for (port, location) in &subject.host.closed_bfd {
+        let what = format!("the firewall drops BFD on UDP port {port}: {location}");
         let why = "The `bfd_instance` stays down, and so does everything that tracks it. Open the port for \
              the neighbour in the firewall's configuration, or for all sources with one of these commands.";
-        tell(*port, Complaint::warning("firewall-drops-bfd", what, why));
+        report(*port, HostFinding::warning("firewall-drops-bfd", what, why));
     }
-    if let Some((port, place)) = &subject.facts.closed_takeover {
-        let what = format!("the firewall drops fast takeover packets on UDP port {port}: {place}");
+    if let Some((port, location)) = &subject.host.closed_takeover {
+        let what =
+            format!("the firewall drops fast takeover packets on UDP port {port}: {location}");
         let why = "If this node dies as MASTER, failover waits for the advert timeout, as with Keepalived, \
              instead of 0.2 s. Open the port for the other nodes in the firewall's configuration, or for all \
              sources with one of these commands. Or remove `fast_takeover`.";
-        tell(*port, Complaint::advice("firewall-slows-takeover", what, why));
+        report(*port, HostFinding::advice("firewall-slows-takeover", what, why));
     }
 }
 
 /// Whether virtual routers have interfaces that can carry them.
-pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    if subject.facts.interfaces.is_empty() {
+pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    if subject.host.interfaces.is_empty() {
         return;
     }
-    let mut told: Vec<&str> = Vec::new();
+    let mut checked: Vec<&str> = Vec::new();
     for (instance, name) in subject.routers() {
         multicast(subject, instance, name, found);
-        if told.contains(&name) {
+        if checked.contains(&name) {
             continue;
         }
-        told.push(name);
-        let Some(interface) = subject.facts.interface(name) else {
+        checked.push(name);
+        let Some(interface) = subject.host.interface(name) else {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "no-interface",
                     format!("there is no interface {name}"),
                     "The virtual router stays in FAULT until it appears.",
@@ -102,7 +104,7 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             let has = interface.addresses.iter().any(|it| it.family() == instance.family);
             if !has && instance.family == Family::V4 {
                 found.push(
-                    Complaint::error(
+                    HostFinding::error(
                         "no-address",
                         format!("{name} has no IPv4 address of its own"),
                         "Adverts need a source address, so the virtual router stays in FAULT.",
@@ -113,17 +115,17 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         }
     }
     for name in subject.model.vrrp.iter().flat_map(needed) {
-        if let Some(interface) = subject.facts.interface(name).filter(|_| !told.contains(&name)) {
-            told.push(name);
+        if let Some(interface) = subject.host.interface(name).filter(|_| !checked.contains(&name)) {
+            checked.push(name);
             state(interface, found);
         }
     }
     for (instance, name) in subject.routers() {
         let setting = format!("net/ipv6/conf/{name}/disable_ipv6");
         let needs = instance.all_addresses().any(|it| it.ip().is_ipv6());
-        if needs && subject.facts.number(&setting) == Some(1) {
+        if needs && subject.host.number(&setting) == Some(1) {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "ipv6-disabled",
                     format!("IPv6 is disabled on {name}"),
                     "The kernel refuses the virtual IPv6 addresses.",
@@ -144,11 +146,11 @@ fn needed(instance: &Instance) -> impl Iterator<Item = &str> {
     addresses.filter_map(|it| it.interface.as_deref()).chain(tracked.map(|it| &*it.name))
 }
 
-fn state(interface: &Interface, found: &mut Vec<Complaint>) {
+fn state(interface: &Interface, found: &mut Vec<HostFinding>) {
     let name = &interface.name;
     if !interface.is_up {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "interface-down",
                 format!("{name} is administratively down"),
                 "The virtual router stays in FAULT.",
@@ -157,7 +159,7 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
         );
     } else if !interface.is_running {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "no-carrier",
                 format!("{name} has no carrier"),
                 "The virtual router stays in FAULT. Check the cable, the switch port and the device at the \
@@ -168,12 +170,12 @@ fn state(interface: &Interface, found: &mut Vec<Complaint>) {
     }
 }
 
-fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
+fn bond(interface: &Interface, found: &mut Vec<HostFinding>) {
     let Some(bond) = &interface.bond else { return };
     let name = &interface.name;
     if bond.monitoring == 0 && !bond.asks_arp {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "bond-unwatched",
                 format!("the bond {name} has no link monitoring"),
                 "A dead link stays in use and loses its share of the packets, including adverts.",
@@ -185,7 +187,7 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
         bond.ports.iter().filter(|(_, up)| !up).map(|(port, _)| port.as_str()).collect();
     if !dead.is_empty() && dead.len() < bond.ports.len() {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "bond-degraded",
                 format!("the bond {name} has lost {}", dead.join(", ")),
                 "One more link failure may disconnect the machine.",
@@ -195,15 +197,15 @@ fn bond(interface: &Interface, found: &mut Vec<Complaint>) {
     }
 }
 
-fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut Vec<Complaint>) {
+fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut Vec<HostFinding>) {
     if matches!(instance.transport, Transport::Unicast { .. }) {
         return;
     }
     let unicast = "in the vrrp_instance: unicast_peer { ADDRESS OF THE OTHER NODE }";
-    if let Some(cloud) = &subject.facts.cloud {
+    if let Some(cloud) = &subject.host.cloud {
         if found.iter().all(|it| it.name != "cloud-without-multicast") {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "cloud-without-multicast",
                     format!("`{}` uses multicast, which {cloud} does not support", instance.name),
                     "The nodes receive no adverts from each other, and both become MASTER. ARP cannot move \
@@ -212,9 +214,9 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
                 .fix(unicast),
             );
         }
-    } else if subject.facts.interface(name).is_some_and(|it| !it.has_multicast) {
+    } else if subject.host.interface(name).is_some_and(|it| !it.has_multicast) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "no-multicast",
                 format!("{name} cannot send to multicast groups"),
                 "The nodes receive no adverts from each other, and both become MASTER.",
@@ -226,17 +228,17 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
 }
 
 /// Addresses that two machines have.
-pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    for answer in &subject.facts.answers {
-        let (address, others) = (answer.address, answer.others.join(" and "));
-        let is_double = answer.is_ours || answer.others.len() > 1;
-        if !is_double {
+pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    for probe in &subject.host.answers {
+        let (address, others) = (probe.address, probe.others.join(" and "));
+        let is_duplicate = probe.is_ours || probe.others.len() > 1;
+        if !is_duplicate {
             continue;
         }
-        if let Some(by_hand) = answer.by_hand.filter(|_| subject.is_virtual(address.into())) {
-            let interface = &answer.interface;
+        if let Some(by_hand) = probe.by_hand.filter(|_| subject.is_virtual(address.into())) {
+            let interface = &probe.interface;
             let mut own =
-                subject.facts.interface(interface).into_iter().flat_map(|it| &it.addresses);
+                subject.host.interface(interface).into_iter().flat_map(|it| &it.addresses);
             let remedy = if own.any(|it| it.address.is_ipv4()) {
                 // Otherwise the kernel also deletes the secondary addresses of the subnet, usually the machine's own.
                 format!(
@@ -248,7 +250,7 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 )
             };
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "duplicate-address",
                     format!("{address} is on {interface}, but the daemon did not add it; {others} has it too"),
                     "Clients reach either machine. If the address is also in the interface's static \
@@ -258,38 +260,38 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
             continue;
         }
-        let who = if answer.is_ours { format!("this machine and {others}") } else { others };
-        let complaint = Complaint::error(
+        let who = if probe.is_ours { format!("this machine and {others}") } else { others };
+        let finding = HostFinding::error(
             "duplicate-address",
-            format!("{who} have {address}, on {}", answer.interface),
+            format!("{who} have {address}, on {}", probe.interface),
             "Clients reach either machine, depending on their ARP caches.",
         );
         found.push(if subject.is_virtual(address.into()) {
-            complaint
+            finding
                 .fix("standfast status; standfast doctor     # on the other machine too")
                 .fix("standfast check --pair FILE1 FILE2")
                 .fix("ip -brief link     # on each node; an unknown MAC belongs to another host")
         } else {
-            complaint.fix(format!("ip neighbour show {address}"))
+            finding.fix(format!("ip neighbour show {address}"))
         });
     }
 }
 
 /// A missing default route. Unlike other network managers, ifupdown does not restore it.
-fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    for gateway in &subject.facts.lost_gateways {
+fn gateways(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    for gateway in &subject.host.lost_gateways {
         // The file may also describe interfaces that are not in use.
-        let leads_there =
+        let reaches_gateway =
             |it: &&Interface| it.is_up && it.addresses.iter().any(|net| net.contains(gateway));
-        let near: Vec<_> = subject.facts.interfaces.iter().filter(leads_there).collect();
+        let candidates: Vec<_> = subject.host.interfaces.iter().filter(reaches_gateway).collect();
         // A link-local gateway is reachable through every interface.
-        let name = match near[..] {
+        let name = match candidates[..] {
             [] => continue,
             [interface] => interface.name.as_str(),
             _ => "INTERFACE",
         };
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "no-default-route",
                 format!("there is no default route, although /etc/network/interfaces names the gateway {gateway}"),
                 "Clients in other networks get no response from this node, and this does not trigger a \
@@ -301,19 +303,19 @@ fn gateways(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 }
 
 /// Checks default routes, which interfaces reply to ARP requests, and whether the reverse path filter drops adverts.
-pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     gateways(subject, found);
-    let facts = subject.facts;
-    let wired = || facts.interfaces.iter().filter(|it| !it.is_loopback);
-    let lo = facts.interfaces.iter().filter(|it| it.is_loopback).flat_map(|it| &it.addresses);
+    let host = subject.host;
+    let non_loopback = || host.interfaces.iter().filter(|it| !it.is_loopback);
+    let lo = host.interfaces.iter().filter(|it| it.is_loopback).flat_map(|it| &it.addresses);
     for own in lo.filter(|it| it.address.is_ipv4() && !it.address.is_loopback()) {
-        let answers = |it: &&Interface| {
+        let replies = |it: &&Interface| {
             it.addresses.iter().any(|net| net.contains(&own.address))
-                && facts.greater("ipv4", &it.name, "arp_ignore") == Some(0)
+                && host.effective_setting("ipv4", &it.name, "arp_ignore") == Some(0)
         };
-        let Some(interface) = wired().find(answers) else { continue };
+        let Some(interface) = non_loopback().find(replies) else { continue };
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "answers-for-loopback",
                 format!("this machine replies to ARP requests for {} (on lo) via {}", own.address, interface.name),
                 "With direct routing, only the load balancer may reply. Otherwise clients bypass it and \
@@ -323,16 +325,17 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     }
     // The route to the clients uses the parent interface, if that is in their subnet.
-    let is_mute = |it: &Address| {
-        let parent = it.interface.as_deref().and_then(|name| facts.interface(name));
+    let ignores_arp = |it: &Address| {
+        let parent = it.interface.as_deref().and_then(|name| host.interface(name));
         let mut nets = parent.into_iter().flat_map(|parent| &parent.addresses);
         it.vmac.is_some() && it.ip().is_ipv4() && nets.any(|net| net.contains(&it.ip()))
     };
-    if facts.number("net/ipv4/conf/all/arp_filter") == Some(1)
-        && let Some(instance) = subject.model.vrrp.iter().find(|it| it.all_addresses().any(is_mute))
+    if host.number("net/ipv4/conf/all/arp_filter") == Some(1)
+        && let Some(instance) =
+            subject.model.vrrp.iter().find(|it| it.all_addresses().any(ignores_arp))
     {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "vmac-answers-no-arp",
                 format!("all/arp_filter is on, and `{}` has a VMAC", instance.name),
                 "Unless routing rules send the replies through the VMAC, it ignores ARP requests, and \
@@ -347,12 +350,12 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         if instance.own_device.is_some() && !instance.vmac_xmit_base {
             continue;
         }
-        let Some(own) = facts.interface(name) else { continue };
-        let Some(level @ 1..) = facts.greater("ipv4", name, "rp_filter") else { continue };
+        let Some(own) = host.interface(name) else { continue };
+        let Some(level @ 1..) = host.effective_setting("ipv4", name, "rp_filter") else { continue };
         // Without a source address, `no-address` is reported instead.
         if instance.source.is_some() && !own.addresses.iter().any(|it| it.address.is_ipv4()) {
             found.push(
-                Complaint::warning(
+                HostFinding::warning(
                     "reverse-path-filter",
                     format!("{name} has no IPv4 address of its own, and rp_filter is {level}"),
                     "On such an interface, loose mode acts like strict mode. Unless the route to the other \
@@ -375,9 +378,9 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     own.addresses.iter().any(|it| is_there(&it.address))
                 })
         };
-        let Some(other) = wired().find(shares) else { continue };
+        let Some(other) = non_loopback().find(shares) else { continue };
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "reverse-path-filter",
                 format!("{name} and {} are in the same subnet, and rp_filter is strict", other.name),
                 "The kernel drops adverts that arrive on a different interface than the route back to \

@@ -2,20 +2,20 @@
 
 use haproxy_cfg::outages;
 
-use super::{Complaint, HostSnapshot, Subject, programs};
+use super::{HostFinding, HostSnapshot, Subject, programs};
 use crate::node::endpoints;
 
 const DAY: i64 = 24 * 60 * 60;
 /// CAs renew a month before expiry, so less time than this means that the renewal has failed.
-const SOON: i64 = 14 * DAY;
+const EXPIRY_MARGIN: i64 = 14 * DAY;
 
-pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let service = programs::proxy_service(subject.facts);
-    let is_hidden = subject.facts.unseen.iter().any(|(area, _)| *area == "programs");
-    let runs = is_hidden || subject.facts.programs.iter().any(|it| it.role == "haproxy");
-    if !runs && subject.facts.enabled.contains(service) {
+pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let service = programs::proxy_service(subject.host);
+    let is_hidden = subject.host.unseen.iter().any(|(area, _)| *area == "programs");
+    let runs = is_hidden || subject.host.programs.iter().any(|it| it.role == "haproxy");
+    if !runs && subject.host.enabled.contains(service) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "proxy-does-not-run",
                 format!("no proxy is running, although {service} is enabled"),
                 "Clients are refused, and with `track_proxy` another node must hold the virtual IP. Once \
@@ -26,11 +26,11 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix(format!("systemctl reset-failed {service}; systemctl start {service}")),
         );
     }
-    let mut proxies = subject.facts.programs.iter().filter(|it| it.role == "haproxy").peekable();
+    let mut proxies = subject.host.programs.iter().filter(|it| it.role == "haproxy").peekable();
     let only_original = !is_hidden && proxies.peek().is_some() && proxies.all(|it| !it.is_ours);
     if only_original && subject.model.tracks().any(|it| !it.proxies.is_empty()) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "tracks-original",
                 "`track_proxy` cannot see the HAProxy running here",
                 "It tracks only Standfast's proxy, so it fails and causes FAULT or a lower priority.",
@@ -38,27 +38,27 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix("instead of `track_proxy`, use a vrrp_script with `pidof haproxy`"),
         );
     }
-    for program in &subject.facts.programs {
-        let Some((used, most)) = program.descriptors else { continue };
-        if most > 0 && used * 10 >= most * 9 {
+    for program in &subject.host.programs {
+        let Some((used, limit)) = program.descriptors else { continue };
+        if limit > 0 && used * 10 >= limit * 9 {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "descriptors-used-up",
                     format!(
-                        "{} (process {}) uses {used} of {most} file descriptors",
+                        "{} (process {}) uses {used} of {limit} file descriptors",
                         program.role, program.pid
                     ),
                     "Above the limit new connections wait or are refused, and checks fail.",
                 )
-                .fix(format!("prlimit --pid {} --nofile={}", program.pid, most * 4))
+                .fix(format!("prlimit --pid {} --nofile={}", program.pid, limit * 4))
                 .fix("in the unit: LimitNOFILE=1048576"),
             );
         }
     }
-    if !subject.facts.unloaded_variables.is_empty() {
-        let names = subject.facts.unloaded_variables.join(", ");
+    if !subject.host.unloaded_variables.is_empty() {
+        let names = subject.host.unloaded_variables.join(", ");
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "variables-not-loaded",
                 format!("the proxy is running without the current value of {names}"),
                 "A reload keeps the environment from startup, so a new variable is empty, even a password. \
@@ -67,9 +67,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix(format!("systemctl daemon-reload; systemctl restart {service}")),
         );
     }
-    for folder in &subject.facts.missing_folders {
+    for folder in &subject.host.missing_folders {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "missing-folder",
                 format!("{} of `{}` does not exist", folder.path.display(), folder.keyword),
                 folder.without,
@@ -79,15 +79,15 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     }
     let Some(config) = subject.proxy else { return };
-    if let (Some(maxconn), Some(most)) = (config.global.maxconn, subject.facts.number("fs/nr_open"))
+    if let (Some(maxconn), Some(limit)) = (config.global.maxconn, subject.host.number("fs/nr_open"))
     {
         let needs = outages::descriptors(maxconn);
-        if needs > most {
+        if needs > limit {
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "too-few-descriptors",
                     format!(
-                        "maxconn {maxconn} needs {needs} file descriptors, but fs.nr_open is {most}"
+                        "maxconn {maxconn} needs {needs} file descriptors, but fs.nr_open is {limit}"
                     ),
                     "The proxy starts with a lower connection limit, or fails to start.",
                 )
@@ -95,18 +95,17 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
         }
     }
-    let runs_ours = subject.facts.programs.iter().any(|it| it.role == "haproxy" && it.is_ours);
-    if !subject.facts.has_haproxy || runs_ours || subject.facts.enabled.contains("standfast-proxy")
-    {
+    let runs_ours = subject.host.programs.iter().any(|it| it.role == "haproxy" && it.is_ours);
+    if !subject.host.has_haproxy || runs_ours || subject.host.enabled.contains("standfast-proxy") {
         return;
     }
     let binds = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.binds);
     let mut shared = binds.filter(|it| !it.transparent).flat_map(endpoints);
     let Some(address) = shared.find(|it| subject.is_virtual(it.ip())) else { return };
     let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
-    if subject.facts.number(&format!("net/{family}/ip_nonlocal_bind")) == Some(0) {
+    if subject.host.number(&format!("net/{family}/ip_nonlocal_bind")) == Some(0) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "proxy-fails-on-backup",
                 format!("as a BACKUP, HAProxy cannot listen on the virtual IP {}", address.ip()),
                 "HAProxy fails to start, so clients are refused after a failover. Standfast's proxy is not \
@@ -118,9 +117,9 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 }
 
 /// The finding for a proxy that the daemon cannot reach. `None`: no Standfast proxy is running.
-pub fn unreachable_proxy(facts: &HostSnapshot) -> Option<Complaint> {
-    let proxy = facts.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
-    let complaint = Complaint::error(
+pub fn unreachable_proxy(host: &HostSnapshot) -> Option<HostFinding> {
+    let proxy = host.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
+    let finding = HostFinding::error(
         "proxy-socket-gone",
         format!(
             "the proxy is running (process {}), but its socket in /run/standfast is missing",
@@ -130,18 +129,18 @@ pub fn unreachable_proxy(facts: &HostSnapshot) -> Option<Complaint> {
          latest after an upgrade or restart of the daemon. Restarting the proxy recreates the socket and \
          closes its connections.",
     );
-    Some(complaint.fix(programs::order(facts, "restart", programs::proxy_service(facts))))
+    Some(finding.fix(programs::service_command(host, "restart", programs::proxy_service(host))))
 }
 
 /// Checks CA certificates, revocation lists and intermediate certificates, which also expire.
-fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>) {
-    for (path, until) in &facts.ending_authorities {
+fn ca_files(host: &HostSnapshot, reload: &str, found: &mut Vec<HostFinding>) {
+    for (path, until) in &host.ending_authorities {
         let (path, why) = (
             path.display(),
             "After expiry, every client or server that is verified against this file is rejected.",
         );
-        let complaint = if *until < facts.now {
-            Complaint::error(
+        let finding = if *until < host.now {
+            HostFinding::error(
                 "authority-expired",
                 format!("all CA certificates in {path} have expired"),
                 why,
@@ -149,15 +148,15 @@ fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>
         } else {
             let what = format!(
                 "the last CA certificate in {path} expires within {} day(s)",
-                (until - facts.now) / DAY + 1
+                (until - host.now) / DAY + 1
             );
-            Complaint::warning("authority-expires", what, why)
+            HostFinding::warning("authority-expires", what, why)
         };
-        found.push(complaint.fix("add the CA's new certificate to the file").fix(reload));
+        found.push(finding.fix("add the CA's new certificate to the file").fix(reload));
     }
-    for path in &facts.expired_lists {
+    for path in &host.expired_lists {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "revocation-list-expired",
                 format!("a revocation list in {} has expired", path.display()),
                 "Every client or server with a certificate from that CA is rejected, whether revoked or not.",
@@ -166,14 +165,14 @@ fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>
             .fix(reload),
         );
     }
-    for (path, authorities) in &facts.missing_lists {
-        let Some(first) = authorities.first() else { continue };
-        let others = match authorities.len() - 1 {
+    for (path, issuers) in &host.missing_lists {
+        let Some(first) = issuers.first() else { continue };
+        let others = match issuers.len() - 1 {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "revocation-list-missing",
                 format!("{} has no revocation list for the CA '{first}'{others}", path.display()),
                 "With `crl-file`, every CA in a chain needs a CRL, including the root. Clients and servers \
@@ -183,9 +182,9 @@ fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>
             .fix(reload),
         );
     }
-    for path in &facts.unloaded_lists {
+    for path in &host.unloaded_lists {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "revocation-list-not-loaded",
                 format!(
                     "{} has changed, but the proxy still uses the previous revocation list",
@@ -197,9 +196,9 @@ fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>
             .fix(reload),
         );
     }
-    for path in &facts.expired_chains {
+    for path in &host.expired_chains {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "chain-expired",
                 format!("the intermediate certificate in {} has expired", path.display()),
                 "Clients that do not have a newer one refuse to connect.",
@@ -210,17 +209,18 @@ fn of_authorities(facts: &HostSnapshot, reload: &str, found: &mut Vec<Complaint>
     }
 }
 
-pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    let reload = programs::order(subject.facts, "reload", programs::proxy_service(subject.facts));
-    of_authorities(subject.facts, &reload, found);
-    for certificate in &subject.facts.certificates {
-        let left = certificate.until - subject.facts.now;
+pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
+    let reload =
+        programs::service_command(subject.host, "reload", programs::proxy_service(subject.host));
+    ca_files(subject.host, &reload, found);
+    for certificate in &subject.host.certificates {
+        let left = certificate.until - subject.host.now;
         let path = certificate.path.display();
-        let served = certificate.served_until.map(|until| until - subject.facts.now);
-        if let Some(served) = served.filter(|served| *served < left.min(SOON)) {
+        let served = certificate.served_until.map(|until| until - subject.host.now);
+        if let Some(served) = served.filter(|served| *served < left.min(EXPIRY_MARGIN)) {
             let end = if served <= 0 { "has expired" } else { "expires soon" };
             found.push(
-                Complaint::error(
+                HostFinding::error(
                     "certificate-not-loaded",
                     format!(
                         "{path} has changed, but the proxy still serves the previous certificate, which {end}"
@@ -231,11 +231,11 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
             continue;
         }
-        let is_overdue = left <= 0 || certificate.overdue <= subject.facts.now;
+        let is_overdue = left <= 0 || certificate.overdue <= subject.host.now;
         if is_overdue && served.is_some_and(|served| served > left.max(0)) {
             let end = if left <= 0 { "has expired" } else { "expires soon" };
             found.push(
-                Complaint::warning(
+                HostFinding::warning(
                     "certificate-not-saved",
                     format!("{path} {end}, but the proxy serves a newer certificate from memory"),
                     "A reload or restart reverts to the certificate in the file.",
@@ -244,13 +244,13 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
             continue;
         }
-        let complaint = if left <= 0 {
+        let finding = if left <= 0 {
             let what = match -left / DAY {
                 0 => format!("{path} expired today"),
                 1 => format!("{path} expired yesterday"),
                 days => format!("{path} expired {days} days ago"),
             };
-            Complaint::error(
+            HostFinding::error(
                 "certificate-expired",
                 what,
                 "Peers that verify it refuse the connection.",
@@ -261,7 +261,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 1 => format!("{path} expires tomorrow"),
                 days => format!("{path} expires in {days} days"),
             };
-            Complaint::warning(
+            HostFinding::warning(
                 "certificate-expires",
                 what,
                 "It should have been renewed by now. After it expires, clients cannot connect.",
@@ -270,11 +270,11 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             continue;
         };
         found.push(if certificate.is_managed {
-            complaint.fix("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
+            finding.fix("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
         } else if certificate.is_of_frontend {
-            complaint.fix("certbot renew").fix(&reload)
+            finding.fix("certbot renew").fix(&reload)
         } else {
-            complaint.fix("install a new certificate in the file").fix(&reload)
+            finding.fix("install a new certificate in the file").fix(&reload)
         });
     }
 }

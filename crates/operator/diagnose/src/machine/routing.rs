@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use keepalived_conf::model::Address;
 use keepalived_conf::model::announcement::ANNOUNCED;
 
-use super::{Complaint, Subject, programs};
+use super::{HostFinding, Subject, programs};
 
 const FRR: &str = "bgpd";
 
-pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     let announced: Vec<IpAddr> =
         subject.model.announcements.iter().flat_map(|it| &it.addresses).map(Address::ip).collect();
     if announced.is_empty() {
@@ -20,13 +20,13 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     if subject.model.announcements.iter().all(|it| it.routing_daemon != FRR) {
         return;
     }
-    if subject.facts.unseen.iter().any(|(area, _)| *area == "announcements") {
+    if subject.host.unseen.iter().any(|(area, _)| *area == "announcements") {
         return;
     }
-    let Some(routing) = &subject.facts.routing else {
-        let restart = programs::order(subject.facts, "restart", "frr");
+    let Some(routing) = &subject.host.routing else {
+        let restart = programs::service_command(subject.host, "restart", "frr");
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "no-routing-daemon",
                 "FRR's bgpd does not respond",
                 "No router receives the announcements, so no clients reach this node. Restarting FRR \
@@ -39,7 +39,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     };
     if let Some(id) = routing.router_id.filter(|id| announced.contains(id)) {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "shared-router-id",
                 format!("FRR uses the announced address {id} as its router ID"),
                 "All nodes then have the same router ID, and BGP sessions reset whenever the address is \
@@ -50,7 +50,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
     for neighbour in &routing.without_bfd {
         found.push(
-            Complaint::warning(
+            HostFinding::warning(
                 "router-without-bfd",
                 format!("BGP with {neighbour} is up, but BFD is not"),
                 "If this node dies, the router keeps sending it clients until the BGP hold time expires, \
@@ -60,10 +60,10 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .fix("vtysh -c 'show bfd peers'"),
         );
     }
-    let unheard = routing.told.iter().filter(|(_, neighbours)| *neighbours == 0);
-    if let Some((address, _)) = unheard.min() {
+    let unadvertised = routing.told.iter().filter(|(_, neighbours)| *neighbours == 0);
+    if let Some((address, _)) = unadvertised.min() {
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "not-announced",
                 format!("{address} is on {ANNOUNCED}, but FRR advertises it to no neighbour"),
                 "No router sends clients to this node.",
@@ -75,13 +75,13 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 }
 
 /// An announced address that is also on `lo`. FRR prefers that one, and then announces nothing.
-fn loopback(subject: &Subject<'_>, announced: &[IpAddr], found: &mut Vec<Complaint>) {
-    let loopbacks = subject.facts.interfaces.iter().filter(|it| it.is_loopback);
+fn loopback(subject: &Subject<'_>, announced: &[IpAddr], found: &mut Vec<HostFinding>) {
+    let loopbacks = subject.host.interfaces.iter().filter(|it| it.is_loopback);
     let mut addresses = loopbacks.flat_map(|it| it.addresses.iter().map(move |at| (it, at)));
     if let Some((interface, address)) = addresses.find(|(_, at)| announced.contains(&at.address)) {
         let name = &interface.name;
         found.push(
-            Complaint::error(
+            HostFinding::error(
                 "announced-address-on-loopback",
                 format!("{} is on {name} too", address.address),
                 "FRR prefers the address on that interface and does not announce Standfast's.",

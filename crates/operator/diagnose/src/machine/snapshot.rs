@@ -119,7 +119,12 @@ impl HostSnapshot {
     }
 
     /// The effective setting of an interface: the greater of its own value and the value for `all`.
-    pub(crate) fn greater(&self, family: &str, interface: &str, name: &str) -> Option<u64> {
+    pub(crate) fn effective_setting(
+        &self,
+        family: &str,
+        interface: &str,
+        name: &str,
+    ) -> Option<u64> {
         let of = |which: &str| self.number(&format!("net/{family}/conf/{which}/{name}"));
         Some(of("all").unwrap_or(0).max(of(interface)?))
     }

@@ -29,9 +29,9 @@ fn model(text: &str) -> Model {
 }
 
 fn config(text: &str) -> Config {
-    let world = haproxy_cfg::Memory::default().with("/h.cfg", text);
+    let files = haproxy_cfg::Memory::default().with("/h.cfg", text);
     let loaded =
-        haproxy_cfg::load(&[PathBuf::from("/h.cfg")], &haproxy_cfg::Options::default(), &world);
+        haproxy_cfg::load(&[PathBuf::from("/h.cfg")], &haproxy_cfg::Options::default(), &files);
     loaded.config.unwrap_or_else(|| panic!("{:?}", loaded.findings))
 }
 
@@ -53,30 +53,30 @@ fn healthy() -> HostSnapshot {
 }
 
 /// The names of a host's findings, worst first.
-fn names(facts: &HostSnapshot, text: &str, proxy: Option<&Config>) -> Vec<&'static str> {
+fn names(host: &HostSnapshot, text: &str, proxy: Option<&Config>) -> Vec<&'static str> {
     let model = model(text);
-    let examination = examine(&Subject { facts, model: &model, proxy });
-    for complaint in &examination.complaints {
-        assert!(!complaint.remedy.is_empty(), "{complaint:?}");
+    let examination = examine(&Subject { host, model: &model, proxy });
+    for finding in &examination.findings {
+        assert!(!finding.remedy.is_empty(), "{finding:?}");
     }
-    examination.complaints.iter().map(|it| it.name).collect()
+    examination.findings.iter().map(|it| it.name).collect()
 }
 
-fn said(change: impl FnOnce(&mut HostSnapshot)) -> Vec<&'static str> {
-    let mut facts = healthy();
-    change(&mut facts);
-    names(&facts, VRRP, None)
+fn findings_with(change: impl FnOnce(&mut HostSnapshot)) -> Vec<&'static str> {
+    let mut host = healthy();
+    change(&mut host);
+    names(&host, VRRP, None)
 }
 
 #[test]
-fn a_healthy_machine_is_fine_everywhere() {
-    let (facts, model) = (healthy(), model(VRRP));
-    let examination = examine(&Subject { facts: &facts, model: &model, proxy: None });
-    assert_eq!(examination.complaints, []);
-    assert!(examination.fine.contains(&"firewall") && examination.fine.contains(&"clock"));
+fn healthy_host_passes_all_checks() {
+    let (host, model) = (healthy(), model(VRRP));
+    let examination = examine(&Subject { host: &host, model: &model, proxy: None });
+    assert_eq!(examination.findings, []);
+    assert!(examination.passed.contains(&"firewall") && examination.passed.contains(&"clock"));
     // Areas that do not apply to the configuration are not listed.
     for area in ["announcements", "IPVS", "scripts", "proxy", "certificates"] {
-        assert!(!examination.fine.contains(&area), "{area}");
+        assert!(!examination.passed.contains(&area), "{area}");
     }
 }
 
@@ -91,52 +91,58 @@ fn a_firewall_that_drops_adverts_comes_first() {
         protocol: 112,
         place,
     };
-    let facts = HostSnapshot { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
-    assert_eq!(names(&facts, VRRP, None), ["firewall-drops-vrrp", "clock-not-kept"]);
+    let host = HostSnapshot { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
+    assert_eq!(names(&host, VRRP, None), ["firewall-drops-vrrp", "clock-not-kept"]);
     let model = model(VRRP);
-    let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
-    assert_eq!(complaints[0].remedy, ["nft insert rule inet filter input meta l4proto 112 accept"]);
+    let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
+    assert_eq!(findings[0].remedy, ["nft insert rule inet filter input meta l4proto 112 accept"]);
 }
 
 #[test]
 fn interfaces_must_be_able_to_carry_a_virtual_router() {
-    assert_eq!(said(|it| it.interfaces[0].name = "eth1".into()), ["no-interface"]);
-    assert_eq!(said(|it| it.interfaces[0].is_up = false), ["interface-down"]);
-    assert_eq!(said(|it| it.interfaces[0].is_running = false), ["no-carrier"]);
-    assert_eq!(said(|it| it.interfaces[0].addresses.clear()), ["no-address"]);
-    assert_eq!(said(|it| it.interfaces[0].has_multicast = false), ["no-multicast"]);
-    assert_eq!(said(|it| it.cloud = Some("Amazon EC2".into())), ["cloud-without-multicast"]);
+    assert_eq!(findings_with(|it| it.interfaces[0].name = "eth1".into()), ["no-interface"]);
+    assert_eq!(findings_with(|it| it.interfaces[0].is_up = false), ["interface-down"]);
+    assert_eq!(findings_with(|it| it.interfaces[0].is_running = false), ["no-carrier"]);
+    assert_eq!(findings_with(|it| it.interfaces[0].addresses.clear()), ["no-address"]);
+    assert_eq!(findings_with(|it| it.interfaces[0].has_multicast = false), ["no-multicast"]);
+    assert_eq!(
+        findings_with(|it| it.cloud = Some("Amazon EC2".into())),
+        ["cloud-without-multicast"]
+    );
     let ports = vec![("eth1".to_owned(), true), ("eth2".to_owned(), false)];
     let bond = Bond { monitoring: 0, asks_arp: false, ports };
-    assert_eq!(said(|it| it.interfaces[0].bond = Some(bond)), ["bond-unwatched", "bond-degraded"]);
+    assert_eq!(
+        findings_with(|it| it.interfaces[0].bond = Some(bond)),
+        ["bond-unwatched", "bond-degraded"]
+    );
 }
 
 #[test]
-fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
-    let answer = |is_ours, others: &[&str]| AddressProbe {
+fn duplicate_address_is_an_error_but_a_remote_master_is_not() {
+    let probe = |is_ours, others: &[&str]| AddressProbe {
         address: [192, 0, 2, 100].into(),
         interface: "eth0".into(),
         is_ours,
         by_hand: None,
         others: others.iter().map(|it| (*it).to_owned()).collect(),
     };
-    let with = |answer| said(|it| it.answers = vec![answer]);
-    assert_eq!(with(answer(true, &["02:00:00:00:00:02"])), ["duplicate-address"]);
-    assert_eq!(with(answer(false, &["02::2", "02::3"])), ["duplicate-address"]);
-    assert!(with(answer(false, &["02::2"])).is_empty());
+    let with = |probe| findings_with(|it| it.answers = vec![probe]);
+    assert_eq!(with(probe(true, &["02:00:00:00:00:02"])), ["duplicate-address"]);
+    assert_eq!(with(probe(false, &["02::2", "02::3"])), ["duplicate-address"]);
+    assert!(with(probe(false, &["02::2"])).is_empty());
 
     let by_hand = Some(Network::new([192, 0, 2, 100].into(), 24));
-    let facts = HostSnapshot {
-        answers: vec![AddressProbe { by_hand, ..answer(true, &["02::2"]) }],
+    let host = HostSnapshot {
+        answers: vec![AddressProbe { by_hand, ..probe(true, &["02::2"]) }],
         ..healthy()
     };
     let model = model(VRRP);
-    let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
-    assert!(complaints[0].remedy[0].ends_with("&& ip address del 192.0.2.100/24 dev eth0"));
+    let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
+    assert!(findings[0].remedy[0].ends_with("&& ip address del 192.0.2.100/24 dev eth0"));
 }
 
 #[test]
-fn a_node_of_a_group_needs_what_a_drain_needs() {
+fn drain_requirements_apply_only_in_a_group() {
     let group = format!("global_defs {{\n api_node 192.0.2.2\n api_token /token\n}}\n{VRRP}");
     let faults: [(fn(&mut HostSnapshot), _); 5] = [
         (|it| it.kernel = Some((5, 10)), "cannot-drain"),
@@ -147,23 +153,19 @@ fn a_node_of_a_group_needs_what_a_drain_needs() {
     ];
     assert_eq!(names(&healthy(), &group, None), [""; 0]);
     for (fault, name) in faults {
-        let mut facts = healthy();
-        fault(&mut facts);
-        assert_eq!(names(&facts, &group, None)[0], name);
-        assert!(!names(&facts, VRRP, None).contains(&name), "{name} without a group");
+        let mut host = healthy();
+        fault(&mut host);
+        assert_eq!(names(&host, &group, None)[0], name);
+        assert!(!names(&host, VRRP, None).contains(&name), "{name} without a group");
     }
 }
 
 #[test]
 fn the_required_kernel_version_depends_on_the_configuration() {
     let remedies = |kernel, text: &str| -> Vec<String> {
-        let (facts, model) = (HostSnapshot { kernel: Some(kernel), ..healthy() }, model(text));
-        let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
-        complaints
-            .into_iter()
-            .filter(|it| it.name == "old-kernel")
-            .flat_map(|it| it.remedy)
-            .collect()
+        let (host, model) = (HostSnapshot { kernel: Some(kernel), ..healthy() }, model(text));
+        let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
+        findings.into_iter().filter(|it| it.name == "old-kernel").flat_map(|it| it.remedy).collect()
     };
     assert_eq!(remedies((5, 2), VRRP), ["upgrade to Linux 5.3 or later"]);
     assert!(remedies((5, 3), VRRP).is_empty());
@@ -180,18 +182,21 @@ fn the_required_kernel_version_depends_on_the_configuration() {
 }
 
 #[test]
-fn a_full_disk_is_told_before_files_are_saved() {
-    assert_eq!(said(|it| it.full_folders = vec!["/etc"]), ["disk-full"]);
+fn full_disk_is_reported() {
+    assert_eq!(findings_with(|it| it.full_folders = vec!["/etc"]), ["disk-full"]);
 }
 
 #[test]
-fn settings_of_the_kernel_are_judged_by_what_they_break() {
-    let set = |facts: &mut HostSnapshot, pairs: &[(&str, &str)]| {
-        facts.settings.extend(pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())));
+fn kernel_settings_are_reported_only_if_they_break_something() {
+    let set = |host: &mut HostSnapshot, pairs: &[(&str, &str)]| {
+        host.settings.extend(pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())));
     };
     let strict = [("net/ipv4/conf/eth0/rp_filter", "1")];
-    assert!(said(|it| set(it, &strict)).is_empty(), "one way in, and the same one out");
-    let twice = said(|it| {
+    assert!(
+        findings_with(|it| set(it, &strict)).is_empty(),
+        "a single interface has symmetric routes"
+    );
+    let twice = findings_with(|it| {
         set(it, &strict);
         let mut other = it.interfaces[0].clone();
         other.name = "eth1".into();
@@ -199,11 +204,11 @@ fn settings_of_the_kernel_are_judged_by_what_they_break() {
     });
     assert_eq!(twice, ["reverse-path-filter"]);
     let without_address = |level, lines: &str| {
-        let mut facts = healthy();
-        facts.interfaces[0].addresses.clear();
-        set(&mut facts, &[("net/ipv4/conf/eth0/rp_filter", level)]);
+        let mut host = healthy();
+        host.interfaces[0].addresses.clear();
+        set(&mut host, &[("net/ipv4/conf/eth0/rp_filter", level)]);
         let lines = format!("{lines}\n mcast_src_ip 203.0.113.1\n priority");
-        names(&facts, &VRRP.replace("priority", &lines), None)
+        names(&host, &VRRP.replace("priority", &lines), None)
     };
     assert_eq!(without_address("2", ""), ["reverse-path-filter"]);
     assert_eq!(without_address("2", "use_vmac\n vmac_xmit_base"), ["reverse-path-filter"]);
@@ -223,8 +228,8 @@ fn settings_of_the_kernel_are_judged_by_what_they_break() {
             ..Interface::default()
         });
     };
-    assert_eq!(said(|it| lo(it, "0")), ["answers-for-loopback"]);
-    assert!(said(|it| lo(it, "1")).is_empty());
+    assert_eq!(findings_with(|it| lo(it, "0")), ["answers-for-loopback"]);
+    assert!(findings_with(|it| lo(it, "1")).is_empty());
 }
 
 const NAT: &str = "
@@ -243,14 +248,14 @@ fn load_balancing_needs_modules_and_forwarding() {
         let available = names.iter().map(|it| (*it).to_owned()).collect();
         Some(Modules { is_loaded: false, available: Some(available) })
     };
-    let mut facts = HostSnapshot { balancing: modules(&[]), ..healthy() };
-    assert_eq!(names(&facts, NAT, None), ["no-ipvs"]);
-    assert!(names(&facts, VRRP, None).is_empty());
-    facts.balancing = modules(&["ip_vs", "ip_vs_wlc"]);
-    assert_eq!(names(&facts, NAT, None), ["no-scheduler"]);
-    facts.balancing = modules(&["ip_vs", "ip_vs_mh"]);
-    facts.settings.insert("net/ipv4/ip_forward".into(), "0".into());
-    assert_eq!(names(&facts, NAT, None), ["no-forwarding"]);
+    let mut host = HostSnapshot { balancing: modules(&[]), ..healthy() };
+    assert_eq!(names(&host, NAT, None), ["no-ipvs"]);
+    assert!(names(&host, VRRP, None).is_empty());
+    host.balancing = modules(&["ip_vs", "ip_vs_wlc"]);
+    assert_eq!(names(&host, NAT, None), ["no-scheduler"]);
+    host.balancing = modules(&["ip_vs", "ip_vs_mh"]);
+    host.settings.insert("net/ipv4/ip_forward".into(), "0".into());
+    assert_eq!(names(&host, NAT, None), ["no-forwarding"]);
 }
 
 #[test]
@@ -258,34 +263,34 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     let listens = config(
         "global\n maxconn 2000\nfrontend f\n mode tcp\n timeout client 1s\n bind 192.0.2.100:80\n",
     );
-    let mut facts = HostSnapshot { has_haproxy: true, ..healthy() };
-    facts.settings.insert("net/ipv4/ip_nonlocal_bind".into(), "0".into());
-    assert_eq!(names(&facts, VRRP, Some(&listens)), ["proxy-fails-on-backup"]);
+    let mut host = HostSnapshot { has_haproxy: true, ..healthy() };
+    host.settings.insert("net/ipv4/ip_nonlocal_bind".into(), "0".into());
+    assert_eq!(names(&host, VRRP, Some(&listens)), ["proxy-fails-on-backup"]);
     let model = model(VRRP);
-    let subject = Subject { facts: &facts, model: &model, proxy: Some(&listens) };
+    let subject = Subject { host: &host, model: &model, proxy: Some(&listens) };
     assert_eq!(
-        examine(&subject).complaints[0].remedy,
+        examine(&subject).findings[0].remedy,
         [
             "sysctl -w net.ipv4.ip_nonlocal_bind=1",
             "printf '%s\\n' net.ipv4.ip_nonlocal_bind=1 >>/etc/sysctl.d/60-standfast.conf     # persist across reboots",
         ]
     );
-    facts.enabled.insert("standfast-proxy".to_owned());
-    assert_eq!(names(&facts, VRRP, Some(&listens)), ["proxy-does-not-run"]);
-    let stopped = examine(&Subject { facts: &facts, model: &model, proxy: Some(&listens) });
-    assert!(stopped.complaints[0].remedy[2].ends_with("systemctl start standfast-proxy"));
-    facts.unseen.push(("programs", "needs root".into()));
-    assert!(names(&facts, VRRP, Some(&listens)).is_empty(), "it may run");
-    facts.unseen.clear();
-    facts.enabled.clear();
+    host.enabled.insert("standfast-proxy".to_owned());
+    assert_eq!(names(&host, VRRP, Some(&listens)), ["proxy-does-not-run"]);
+    let stopped = examine(&Subject { host: &host, model: &model, proxy: Some(&listens) });
+    assert!(stopped.findings[0].remedy[2].ends_with("systemctl start standfast-proxy"));
+    host.unseen.push(("programs", "needs root".into()));
+    assert!(names(&host, VRRP, Some(&listens)).is_empty(), "it may run");
+    host.unseen.clear();
+    host.enabled.clear();
     let descriptors = Some((95, 100));
     let ours =
         Program { role: "haproxy", pid: 7, is_ours: true, descriptors, ..Program::default() };
-    facts.programs = vec![ours.clone()];
-    assert_eq!(names(&facts, VRRP, Some(&listens)), ["descriptors-used-up"]);
-    facts.programs[0].descriptors = None;
-    facts.settings.insert("fs/nr_open".into(), "1024".into());
-    assert_eq!(names(&facts, VRRP, Some(&listens)), ["too-few-descriptors"]);
+    host.programs = vec![ours.clone()];
+    assert_eq!(names(&host, VRRP, Some(&listens)), ["descriptors-used-up"]);
+    host.programs[0].descriptors = None;
+    host.settings.insert("fs/nr_open".into(), "1024".into());
+    assert_eq!(names(&host, VRRP, Some(&listens)), ["too-few-descriptors"]);
     let day = 24 * 60 * 60;
     let with = |until, served_until| {
         let path = "/a.pem".into();
@@ -298,7 +303,7 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
             is_managed: false,
             is_of_frontend: true,
         };
-        said(|it| it.certificates = vec![certificate])
+        findings_with(|it| it.certificates = vec![certificate])
     };
     assert_eq!(with(60 * day, Some(-day)), ["certificate-not-loaded"]);
     assert!(with(60 * day, Some(59 * day)).is_empty());
@@ -318,8 +323,8 @@ fn track_proxy_needs_our_proxy() {
     let text = VRRP.replace("priority 150", "track_proxy");
     for is_ours in [false, true] {
         let programs = vec![Program { role: "haproxy", is_ours, ..Program::default() }];
-        let said = names(&HostSnapshot { programs, ..healthy() }, &text, None);
-        assert_eq!(said.contains(&"tracks-original"), !is_ours);
+        let found = names(&HostSnapshot { programs, ..healthy() }, &text, None);
+        assert_eq!(found.contains(&"tracks-original"), !is_ours);
     }
 }
 
@@ -328,17 +333,17 @@ fn track_proxy_needs_our_daemon() {
     let alone = VRRP.replace("priority 150", "track_proxy");
     let tracked = VRRP.replace("priority 150", "track_proxy\n track_script {\n up\n }");
     let both = format!("vrrp_script up {{\n script /bin/true\n}}\n{tracked}");
-    for (text, is_ours, is_told) in
+    for (text, is_ours, is_reported) in
         [(&alone, false, true), (&alone, true, false), (&both, false, false)]
     {
         let programs = vec![Program { role: "keepalived", is_ours, ..Program::default() }];
-        let said = names(&HostSnapshot { programs, ..healthy() }, text, None);
-        assert_eq!(said.contains(&"track-proxy-ignored"), is_told);
+        let found = names(&HostSnapshot { programs, ..healthy() }, text, None);
+        assert_eq!(found.contains(&"track-proxy-ignored"), is_reported);
     }
 }
 
 #[test]
-fn our_names_of_services_are_found_on_the_way_back() {
+fn references_to_standfast_services_are_reported_after_a_rollback() {
     let machine = |service: &str| HostSnapshot {
         programs: vec![Program {
             role: "haproxy",
@@ -347,7 +352,7 @@ fn our_names_of_services_are_found_on_the_way_back() {
         }],
         ..healthy()
     };
-    for (service, asked, is_told) in [
+    for (service, argument, is_reported) in [
         ("haproxy", "standfast-proxy", true),
         ("haproxy", "--quiet standfast-proxy.service", true),
         ("haproxy", "haproxy standfast-proxy", false),
@@ -356,10 +361,10 @@ fn our_names_of_services_are_found_on_the_way_back() {
     ] {
         let tracked = VRRP.replace("priority 150", "track_script {\n up\n }");
         let text = format!(
-            "vrrp_script up {{\n script \"/bin/systemctl is-active {asked}\"\n}}\n{tracked}"
+            "vrrp_script up {{\n script \"/bin/systemctl is-active {argument}\"\n}}\n{tracked}"
         );
-        let said = names(&machine(service), &text, None);
-        assert_eq!(said.contains(&"checks-another-service"), is_told, "{asked}");
+        let found = names(&machine(service), &text, None);
+        assert_eq!(found.contains(&"checks-another-service"), is_reported, "{argument}");
         let unused = text.replace(&tracked, VRRP);
         assert!(!names(&machine(service), &unused, None).contains(&"checks-another-service"));
     }
@@ -371,62 +376,67 @@ fn our_names_of_services_are_found_on_the_way_back() {
 }
 
 #[test]
-fn a_daemon_with_an_empty_file_is_not_fine() {
+fn daemon_with_an_empty_file_is_reported() {
     let service = Some("standfast".to_owned());
     let programs =
         vec![Program { role: "keepalived", is_ours: true, service, ..Program::default() }];
-    let facts = HostSnapshot { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
-    assert!(names(&facts, "", None).contains(&"configuration-empty"));
-    assert!(!names(&facts, VRRP, None).contains(&"configuration-empty"));
+    let host = HostSnapshot { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
+    assert!(names(&host, "", None).contains(&"configuration-empty"));
+    assert!(!names(&host, VRRP, None).contains(&"configuration-empty"));
     let service = Some("keepalived".to_owned());
     let programs = vec![Program { role: "keepalived", service, ..Program::default() }];
-    assert!(!names(&HostSnapshot { programs, ..facts }, "", None).contains(&"configuration-empty"));
+    assert!(!names(&HostSnapshot { programs, ..host }, "", None).contains(&"configuration-empty"));
 }
 
 #[test]
 fn new_variables_need_a_restart() {
-    assert_eq!(said(|it| it.unloaded_variables = vec!["A".into()]), ["variables-not-loaded"]);
+    assert_eq!(
+        findings_with(|it| it.unloaded_variables = vec!["A".into()]),
+        ["variables-not-loaded"]
+    );
 }
 
 #[test]
 fn two_daemons_for_one_task_are_an_error() {
     let program = |is_ours| Program { role: "keepalived", pid: 9, is_ours, ..Program::default() };
-    assert_eq!(said(|it| it.programs = vec![program(true), program(false)]), ["both-run"]);
-    assert!(said(|it| it.programs = vec![program(true)]).is_empty());
+    assert_eq!(findings_with(|it| it.programs = vec![program(true), program(false)]), ["both-run"]);
+    assert!(findings_with(|it| it.programs = vec![program(true)]).is_empty());
     let remedy = |theirs: Option<&str>, ours: &str| {
         let of = |is_ours, service: Option<&str>| Program {
             service: service.map(str::to_owned),
             ..program(is_ours)
         };
         let programs = vec![of(false, theirs), of(true, Some(ours))];
-        let (facts, model) = (HostSnapshot { programs, ..healthy() }, model(VRRP));
-        let subject = Subject { facts: &facts, model: &model, proxy: None };
-        examine(&subject).complaints[0].remedy[0].clone()
+        let (host, model) = (HostSnapshot { programs, ..healthy() }, model(VRRP));
+        let subject = Subject { host: &host, model: &model, proxy: None };
+        examine(&subject).findings[0].remedy[0].clone()
     };
     assert_eq!(remedy(Some("keepalived"), "standfast"), "systemctl disable --now keepalived");
     // The package standfast-keepalived installs Standfast's service under that name.
     assert_eq!(remedy(None, "keepalived"), "kill 9");
     let enabled = ["keepalived", "standfast"].map(str::to_owned);
-    let said = |programs| said(|it| (it.enabled, it.programs) = (enabled.clone().into(), programs));
-    assert_eq!(said(vec![program(true)]), ["both-enabled"]);
-    assert_eq!(said(vec![]), ["daemon-does-not-run", "both-enabled"]);
+    let findings_with = |programs| {
+        findings_with(|it| (it.enabled, it.programs) = (enabled.clone().into(), programs))
+    };
+    assert_eq!(findings_with(vec![program(true)]), ["both-enabled"]);
+    assert_eq!(findings_with(vec![]), ["daemon-does-not-run", "both-enabled"]);
 }
 
 #[test]
 fn a_service_that_only_its_package_has_enabled_need_not_run() {
-    let said = |service: &str, is_unwritten: bool| {
-        said(|it| {
+    let findings_with = |service: &str, is_unwritten: bool| {
+        findings_with(|it| {
             it.enabled.insert(service.to_owned());
             it.unwritten_file = is_unwritten.then(|| "/k.conf".into());
         })
     };
-    assert_eq!(said("keepalived", true), ["daemon-not-configured"]);
-    assert_eq!(said("keepalived", false), ["daemon-does-not-run"]);
-    assert_eq!(said("standfast", true), ["daemon-does-not-run"]);
+    assert_eq!(findings_with("keepalived", true), ["daemon-not-configured"]);
+    assert_eq!(findings_with("keepalived", false), ["daemon-does-not-run"]);
+    assert_eq!(findings_with("standfast", true), ["daemon-does-not-run"]);
 }
 
 #[test]
-fn a_service_that_changed_over_must_be_complete() {
+fn incomplete_service_migration_is_reported() {
     let ours = |service: &str| Program {
         role: "haproxy",
         is_ours: true,
@@ -434,72 +444,75 @@ fn a_service_that_changed_over_must_be_complete() {
         ..Program::default()
     };
     let enabled = |name: &str| [name.to_owned()].into();
-    assert_eq!(said(|it| it.programs = vec![ours("standfast-proxy")]), ["not-enabled"]);
-    assert!(said(|it| it.programs = vec![ours("lb")]).is_empty(), "somebody else starts it");
-    let tied = said(|it| {
+    assert_eq!(findings_with(|it| it.programs = vec![ours("standfast-proxy")]), ["not-enabled"]);
+    assert!(
+        findings_with(|it| it.programs = vec![ours("lb")]).is_empty(),
+        "another service starts it"
+    );
+    let tied = findings_with(|it| {
         it.programs = vec![ours("standfast-proxy")];
         it.enabled = enabled("standfast-proxy");
         it.tied = vec![("standfast".to_owned(), "haproxy")];
     });
     assert_eq!(tied, ["needs-another-service"]);
-    let said = |service, edited| {
-        said(|it| {
+    let findings_with = |service, edited| {
+        findings_with(|it| {
             it.programs = vec![ours(service)];
             it.enabled = enabled(service);
             it.edited = edited;
         })
     };
-    assert_eq!(said("standfast-proxy", vec!["haproxy"]), ["settings-of-another-service"]);
-    assert!(said("standfast-proxy", vec![]).is_empty());
-    assert!(said("haproxy", vec!["haproxy"]).is_empty());
-    assert_eq!(said("haproxy", vec!["standfast-proxy"]), ["settings-of-another-service"]);
+    assert_eq!(findings_with("standfast-proxy", vec!["haproxy"]), ["settings-of-another-service"]);
+    assert!(findings_with("standfast-proxy", vec![]).is_empty());
+    assert!(findings_with("haproxy", vec!["haproxy"]).is_empty());
+    assert_eq!(findings_with("haproxy", vec!["standfast-proxy"]), ["settings-of-another-service"]);
 }
 
 #[test]
-fn the_worst_comes_first() {
-    let mut facts = HostSnapshot { clock_is_kept: Some(false), kernel: Some((5, 10)), ..healthy() };
-    facts.interfaces[0].is_up = false;
+fn findings_are_sorted_by_severity() {
+    let mut host = HostSnapshot { clock_is_kept: Some(false), kernel: Some((5, 10)), ..healthy() };
+    host.interfaces[0].is_up = false;
     let model = model(VRRP);
-    let complaints = examine(&Subject { facts: &facts, model: &model, proxy: None }).complaints;
-    let severities: Vec<_> = complaints.iter().map(|it| it.severity).collect();
+    let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
+    let severities: Vec<_> = findings.iter().map(|it| it.severity).collect();
     assert_eq!(severities, [Severity::Error, Severity::Warning, Severity::Advice]);
 }
 
 #[test]
-fn what_no_router_hears_is_told() {
+fn unadvertised_announcements_are_reported() {
     let text = "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n }\n}\n";
     let vip = "203.0.113.80".parse().unwrap();
-    let said = |routing| names(&HostSnapshot { routing, ..healthy() }, text, None);
-    assert_eq!(said(None), ["no-routing-daemon"]);
+    let findings_with = |routing| names(&HostSnapshot { routing, ..healthy() }, text, None);
+    assert_eq!(findings_with(None), ["no-routing-daemon"]);
     let unseen = vec![("announcements", "needs root".to_owned())];
     assert!(names(&HostSnapshot { unseen, ..healthy() }, text, None).is_empty());
     let own = "192.0.2.1".parse().ok();
-    let heard = Routing { router_id: own, told: vec![(vip, 1)], without_bfd: Vec::new() };
-    assert!(said(Some(heard.clone())).is_empty());
-    let unwatched = Routing { without_bfd: vec!["192.0.2.254".to_owned()], ..heard };
-    assert_eq!(said(Some(unwatched)), ["router-without-bfd"]);
+    let advertised = Routing { router_id: own, told: vec![(vip, 1)], without_bfd: Vec::new() };
+    assert!(findings_with(Some(advertised.clone())).is_empty());
+    let unwatched = Routing { without_bfd: vec!["192.0.2.254".to_owned()], ..advertised };
+    assert_eq!(findings_with(Some(unwatched)), ["router-without-bfd"]);
     let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)], without_bfd: Vec::new() };
-    assert_eq!(said(Some(shared)), ["shared-router-id", "not-announced"]);
+    assert_eq!(findings_with(Some(shared)), ["shared-router-id", "not-announced"]);
 
-    let mut facts = HostSnapshot { routing: Some(Routing::default()), ..healthy() };
-    facts.interfaces.push(Interface {
+    let mut host = HostSnapshot { routing: Some(Routing::default()), ..healthy() };
+    host.interfaces.push(Interface {
         name: "lo".into(),
         is_loopback: true,
         addresses: vec![Network::new(vip, 32)],
         ..Interface::default()
     });
-    assert_eq!(names(&facts, text, None), ["announced-address-on-loopback"]);
+    assert_eq!(names(&host, text, None), ["announced-address-on-loopback"]);
 }
 
 #[test]
-fn remedies_fit_the_manager_of_services() {
+fn remedies_match_the_service_manager() {
     for (lacks_systemd, command) in
         [(false, "systemctl reload standfast-proxy"), (true, "service haproxy reload")]
     {
         let proxy =
             Program { role: "haproxy", is_ours: true, is_replaced: true, ..Program::default() };
-        let facts = HostSnapshot { lacks_systemd, programs: vec![proxy], ..healthy() };
-        let examination = examine(&Subject { facts: &facts, model: &model(VRRP), proxy: None });
-        assert_eq!(examination.complaints[0].remedy, [command]);
+        let host = HostSnapshot { lacks_systemd, programs: vec![proxy], ..healthy() };
+        let examination = examine(&Subject { host: &host, model: &model(VRRP), proxy: None });
+        assert_eq!(examination.findings[0].remedy, [command]);
     }
 }

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_no_router_hears_says_so() {
+    fn unadvertised_announcement_is_reported() {
         let web = Announcement {
             name: "web".into(),
             state: Reach::Announced,

@@ -124,7 +124,7 @@ fn attention(out: &mut String, v: &VirtualServer, snapshot: &Balancing) {
         let _ = writeln!(out, "! {}: {more} more are DOWN", v.name);
     }
     for r in v.real_servers.iter().filter(|r| r.order.is_some()) {
-        let _ = writeln!(out, "  {}: {} {}", v.name, r.name, order_text(r));
+        let _ = writeln!(out, "  {}: {} {}", v.name, r.name, override_text(r));
     }
 }
 
@@ -135,8 +135,8 @@ pub fn servers(snapshot: &Balancing) -> String {
     if snapshot.virtual_servers.is_empty() {
         out.push_str("no virtual_server is configured\n");
     }
-    for (place, v) in snapshot.virtual_servers.iter().enumerate() {
-        if place > 0 {
+    for (index, v) in snapshot.virtual_servers.iter().enumerate() {
+        if index > 0 {
             out.push('\n');
         }
         list(&mut out, v, snapshot.time);
@@ -196,7 +196,7 @@ fn list(out: &mut String, v: &VirtualServer, now: Timestamp) {
     }
     for r in &v.real_servers {
         if r.order.is_some() {
-            let _ = writeln!(out, "  {} {}", r.name, order_text(r));
+            let _ = writeln!(out, "  {} {}", r.name, override_text(r));
         } else if r.state == Health::Down {
             let _ = writeln!(out, "  {}: {}", r.name, reason(r));
         }
@@ -291,7 +291,7 @@ fn explain_real(
         row("found by", &format!("the DNS name {name}"));
     }
     if r.order.is_some() {
-        row("override", &order_text(r));
+        row("override", &override_text(r));
     }
     row("weight", &weight_text(r));
     let set = if r.set { "in the kernel" } else { "not in the kernel" };
@@ -368,7 +368,7 @@ fn state_since(r: &RealServer) -> Timestamp {
     }
 }
 
-fn order_text(r: &RealServer) -> String {
+fn override_text(r: &RealServer) -> String {
     let reach = match &r.found_by {
         Some(name) if r.ordered_by_name => format!(" (for every address of {name})"),
         Some(name) => format!(" (for this address of {name} only)"),
@@ -425,22 +425,22 @@ mod tests {
     }
 
     fn snapshot() -> Balancing {
-        let mut sick = real(3, Health::Down);
-        sick.cause = "HTTP 503, wanted 200-299, from 10.0.0.3:80 after 41 ms".into();
-        sick.checks = vec![Check {
+        let mut failing = real(3, Health::Down);
+        failing.cause = "HTTP 503, wanted 200-299, from 10.0.0.3:80 after 41 ms".into();
+        failing.checks = vec![Check {
             kind: "HTTP_GET".into(),
             target: "10.0.0.3:80".into(),
             state: Health::Down,
-            last: sick.cause.clone(),
+            last: failing.cause.clone(),
             last_time: Some(at(160)),
             next_in: Some(1.0),
             ..Check::default()
         }];
-        let mut leaving = real(4, Health::Up);
-        leaving.ordered = Some(at(155));
-        leaving.order = Some(Override::Drain { deadline_in: Some(20.0), finished: false });
-        leaving.weight.effective = 0;
-        leaving.connections = Connections { active: 2, inactive: 1, persistent: 0 };
+        let mut draining = real(4, Health::Up);
+        draining.ordered = Some(at(155));
+        draining.order = Some(Override::Drain { deadline_in: Some(20.0), finished: false });
+        draining.weight.effective = 0;
+        draining.connections = Connections { active: 2, inactive: 1, persistent: 0 };
         let web = VirtualServer {
             name: "[198.51.100.1]:tcp:80".into(),
             protocol: "tcp".into(),
@@ -462,7 +462,7 @@ mod tests {
                 forwarding: "NAT".into(),
                 ..Settings::default()
             },
-            real_servers: vec![real(2, Health::Up), sick, leaving],
+            real_servers: vec![real(2, Health::Up), failing, draining],
             ..VirtualServer::default()
         };
         Balancing {
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn the_overview_has_a_line_a_virtual_server_and_then_what_is_wrong() {
+    fn overview_lists_virtual_servers_and_then_problems() {
         assert_eq!(
             status(&snapshot()),
             "VIRTUAL SERVER         STATE     SINCE  SERVING  WEIGHT  QUORUM  ACTIVE\n\
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_has_a_line_a_real_server() {
+    fn list_has_one_line_per_real_server() {
         assert_eq!(
             servers(&snapshot()),
             "[198.51.100.1]:tcp:80  UP for 1m05s  wrr NAT  weight 1, quorum 1\n  \
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn without_ipvs_the_remedy_is_told_first() {
+    fn missing_ipvs_and_its_remedy_come_first() {
         let mut all = snapshot();
         all.ipvs = Ipvs {
             problem: Some("the kernel has no IPVS".into()),
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn explain_tells_about_virtual_and_real_servers() {
+    fn explain_describes_virtual_and_real_servers() {
         let local = |t: Timestamp| format!("t{}", t.secs());
         let text = explain(&snapshot(), "198.51.100.1:80", &local).unwrap();
         assert!(text.starts_with("[198.51.100.1]:tcp:80 is UP since t100 (1 min 5 s)\n"), "{text}");

@@ -57,7 +57,7 @@ fn snapshot() -> Snapshot {
 }
 
 #[test]
-fn explain_tells_the_state_the_cause_and_the_sum() {
+fn explain_shows_state_cause_and_priority() {
     let text = explain(&snapshot(), "VI_1", &|t| format!("t{}", t.secs())).unwrap();
     assert!(text.starts_with("VI_1 is MASTER since t100 (1 min 5 s)\n"), "{text}");
     assert!(text.contains("  because      no advert was heard for 3.41 s\n"), "{text}");
@@ -68,7 +68,7 @@ fn explain_tells_the_state_the_cause_and_the_sum() {
 }
 
 #[test]
-fn a_script_that_fails_says_why() {
+fn failing_script_is_shown_with_its_reason() {
     let mut snapshot = snapshot();
     snapshot.instances[0].priority.terms[0].state = "down".into();
     snapshot.trackers.push(Tracker {
@@ -87,7 +87,7 @@ fn a_script_that_fails_says_why() {
 }
 
 #[test]
-fn status_tells_all_that_lowers_the_priority() {
+fn status_shows_every_tracker_that_lowers_the_priority() {
     for (kind, name) in [("process", "nginx"), ("interface", "eth1"), ("proxy", "backend shop")] {
         let mut snapshot = snapshot();
         let term = &mut snapshot.instances[0].priority.terms[0];
@@ -105,7 +105,7 @@ fn status_tells_all_that_lowers_the_priority() {
 }
 
 #[test]
-fn who_has_made_way_is_a_backup_and_no_failure() {
+fn silent_peer_is_reported_only_if_it_has_failed() {
     let mut snapshot = snapshot();
     let instance = &mut snapshot.instances[0];
     instance.master_down = 3.6;
@@ -149,7 +149,7 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
 }
 
 #[test]
-fn a_member_that_its_group_holds_back_says_so() {
+fn preemption_blocked_by_a_sync_group_is_reported() {
     let mut snapshot = snapshot();
     let instance = &mut snapshot.instances[0];
     (instance.state, instance.group) = (State::Backup, Some("G".into()));
@@ -160,12 +160,12 @@ fn a_member_that_its_group_holds_back_says_so() {
         heard_ago: Some(0.5),
         configured: false,
     });
-    for (wanted, is_told) in [(State::Backup, false), (State::Master, true)] {
+    for (wanted, is_reported) in [(State::Backup, false), (State::Master, true)] {
         snapshot.instances[0].wanted = wanted;
         let text = status(&snapshot, &|_| String::new());
         assert_eq!(
             text.contains("! VI_1: the sync group G prevents it from preempting"),
-            is_told,
+            is_reported,
             "{text}"
         );
     }
@@ -214,7 +214,7 @@ fn two_masters_come_first_with_the_cause() {
 }
 
 #[test]
-fn status_is_a_table_with_what_needs_attention_below() {
+fn status_has_one_row_per_instance() {
     let text = status(&snapshot(), &|t| format!("t{}", t.secs()));
     assert!(
         text.contains("VI_1      eth0         51  MASTER   105      1m05s  this node\n"),
@@ -223,8 +223,8 @@ fn status_is_a_table_with_what_needs_attention_below() {
 }
 
 #[test]
-fn an_old_advert_tells_nothing_of_equal_priorities() {
-    let is_told = |heard_ago: f64, loaded_ago: u64| {
+fn old_advert_is_ignored_for_equal_priorities() {
+    let is_reported = |heard_ago: f64, loaded_ago: u64| {
         let mut snapshot = snapshot();
         snapshot.time = Timestamp::from_micros(10_000_000_000);
         snapshot.node.config_time = Timestamp::from_micros((10_000 - loaded_ago) * 1_000_000);
@@ -239,7 +239,7 @@ fn an_old_advert_tells_nothing_of_equal_priorities() {
         });
         status(&snapshot, &|_| String::new()).contains("has the same priority 100")
     };
-    assert!(is_told(30.0, 5000));
-    assert!(!is_told(3600.0, 5000), "the silent BACKUP may have been mended since");
-    assert!(!is_told(30.0, 10), "our own priority was another one then");
+    assert!(is_reported(30.0, 5000));
+    assert!(!is_reported(3600.0, 5000), "the silent BACKUP may have been fixed since");
+    assert!(!is_reported(30.0, 10), "the local priority has changed since");
 }

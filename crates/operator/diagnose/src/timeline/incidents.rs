@@ -8,11 +8,11 @@ use control::{Severity, Timestamp};
 use super::{Incident, Moment};
 
 /// A longer gap ends an incident, in microseconds. A router waits for up to four seconds before it takes over.
-const SILENCE: u64 = 5_000_000;
+const MAX_GAP: u64 = 5_000_000;
 /// The longest incident, in microseconds. Events that continue start a new one.
-const LONGEST: u64 = 60_000_000;
+const MAX_DURATION: u64 = 60_000_000;
 /// After a gap of this length a new cause starts its own incident, in microseconds.
-const SETTLED: u64 = 1_500_000;
+const NEW_CAUSE_GAP: u64 = 1_500_000;
 
 /// Maximum number of events of one kind and role in an incident.
 const MAX_SHOWN: usize = 8;
@@ -23,7 +23,7 @@ enum Rank {
     /// An operator's command or an external event.
     Cause,
     /// Something observed on the network or on other nodes.
-    Sign,
+    Symptom,
     /// A result of other events.
     Consequence,
 }
@@ -46,7 +46,7 @@ fn rank(moment: &Moment) -> Rank {
         | "sorry-server-in" | "sorry-server-out" | "pool-added" | "pool-removed" | "backend-up"
         | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed"
         | "handover-ended" | "master-watched" => Rank::Consequence,
-        _ => Rank::Sign,
+        _ => Rank::Symptom,
     }
 }
 
@@ -61,33 +61,34 @@ pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
     }
     for incident in &mut incidents {
         let causes = incident.events.iter().enumerate();
-        let first = causes.min_by_key(|(place, moment)| (rank(moment), *place));
-        let first = first.map_or(0, |(place, _)| place);
+        let first = causes.min_by_key(|(index, moment)| (rank(moment), *index));
+        let first = first.map_or(0, |(index, _)| index);
         incident.events[..=first].rotate_right(1);
     }
     fold(incidents)
 }
 
 /// An incident that repeats within this time is reported once, in microseconds.
-const AGAIN: u64 = 600_000_000;
+const REPEAT_WINDOW: u64 = 600_000_000;
 /// Number of earlier incidents that are searched for a repetition: flapping alternates between two or three.
-const IN_TURN: usize = 3;
+const LOOKBACK: usize = 3;
 
 /// Merges repetitions of an incident.
 fn fold(all: Vec<Incident>) -> Vec<Incident> {
     let mut folded: Vec<(BTreeSet<String>, Incident)> = Vec::new();
     for incident in all {
-        let says: BTreeSet<String> = incident.events.iter().map(Moment::gist).collect();
-        let near = folded.len().saturating_sub(IN_TURN);
+        let keys: BTreeSet<String> = incident.events.iter().map(Moment::repeat_key).collect();
+        let near = folded.len().saturating_sub(LOOKBACK);
         let same = folded[near..].iter_mut().find(|(known, before)| {
-            *known == says && incident.begin().micros.saturating_sub(before.end().micros) <= AGAIN
+            *known == keys
+                && incident.start().micros.saturating_sub(before.end().micros) <= REPEAT_WINDOW
         });
         match same {
             Some((_, before)) => {
                 before.again += 1;
                 before.last = Some(incident.end());
             }
-            None => folded.push((says, incident)),
+            None => folded.push((keys, incident)),
         }
     }
     folded.into_iter().map(|(_, incident)| incident).collect()
@@ -95,19 +96,19 @@ fn fold(all: Vec<Incident>) -> Vec<Incident> {
 
 fn belongs(events: &[Moment], next: &Moment) -> bool {
     let (Some(first), Some(last)) = (events.first(), events.last()) else { return false };
-    let silence = next.at.micros.saturating_sub(last.at.micros);
-    let lasting = next.at.micros.saturating_sub(first.at.micros);
+    let gap = next.at.micros.saturating_sub(last.at.micros);
+    let duration = next.at.micros.saturating_sub(first.at.micros);
     let is_new_cause = rank(next) == Rank::Cause
-        && silence > SETTLED
+        && gap > NEW_CAUSE_GAP
         && events.iter().any(|moment| rank(moment) == Rank::Consequence);
-    silence <= SILENCE && lasting <= LONGEST && !is_new_cause
+    gap <= MAX_GAP && duration <= MAX_DURATION && !is_new_cause
 }
 
 impl Moment {
     /// A key for detecting repetitions: the event's text without numbers, except in commands and reloads.
-    pub(super) fn gist(&self) -> String {
+    pub(super) fn repeat_key(&self) -> String {
         let event = &self.event;
-        let mut text = format!("{} {}", event.kind, self.words());
+        let mut text = format!("{} {}", event.kind, self.description());
         if !matches!(event.kind.as_str(), "order" | "reloaded" | "reload-refused") {
             text.retain(|c| !c.is_ascii_digit());
         }
@@ -117,7 +118,7 @@ impl Moment {
 }
 
 impl Incident {
-    fn begin(&self) -> Timestamp {
+    fn start(&self) -> Timestamp {
         self.events.iter().map(|moment| moment.at).min().unwrap_or_default()
     }
 
@@ -130,10 +131,10 @@ impl Incident {
     /// Omits repetitive events. Of many events of one kind, keeps the first ones and those about `name`. Transitions of
     /// virtual routers are always kept.
     pub(super) fn shorten(&mut self, name: Option<&str>) {
-        let mut told: HashMap<(String, String, String), usize> = HashMap::new();
+        let mut counts: HashMap<(String, String, String), usize> = HashMap::new();
         let before = self.events.len();
         self.events.retain(|Moment { node, role, event, .. }| {
-            let count = told.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
+            let count = counts.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
             *count += 1;
             *count <= MAX_SHOWN
                 || event.kind == "transition"

@@ -14,11 +14,11 @@ fn stamp(seconds: f64) -> Timestamp {
     Timestamp::from_micros((seconds * 1e6).round() as u64)
 }
 
-/// An event of a node whose wall clock is wrong by `wrong` seconds.
-fn event(node: &str, up: f64, wrong: f64, kind: &str, message: &str) -> Entry {
+/// An event of a node whose wall clock is off by `offset` seconds.
+fn event(node: &str, up: f64, offset: f64, kind: &str, message: &str) -> Entry {
     let record = Record {
         seq: 0,
-        time: stamp(EPOCH + up + wrong),
+        time: stamp(EPOCH + up + offset),
         severity: Severity::Info,
         subject: None,
         kind: kind.into(),
@@ -48,8 +48,8 @@ fn change(entry: Entry, change: impl FnOnce(&mut Record)) -> Entry {
     Entry { what: What::Event(record), ..entry }
 }
 
-fn transition(node: &str, up: f64, wrong: f64, from: &str, to: &str, cause: &str) -> Entry {
-    let entry = event(node, up, wrong, "transition", "(A) Entering a state");
+fn transition(node: &str, up: f64, offset: f64, from: &str, to: &str, cause: &str) -> Entry {
+    let entry = event(node, up, offset, "transition", "(A) Entering a state");
     change(entry, |record| {
         record.subject = Some("A".into());
         (record.from, record.to) = (Some(from.into()), Some(to.into()));
@@ -71,7 +71,7 @@ fn kinds(timeline: &Timeline) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn an_incident_begins_with_its_cause_whatever_was_written_first() {
+fn incident_starts_with_its_cause() {
     let failed = change(
         event("lb1", 100.2, 0.0, "tracker-down", "VRRP_Script(chk) failed (exited with status 1)"),
         |record| record.severity = Severity::Warning,
@@ -101,7 +101,7 @@ fn an_incident_begins_with_its_cause_whatever_was_written_first() {
 }
 
 #[test]
-fn that_a_new_master_is_watched_is_not_the_cause_of_the_change() {
+fn master_watched_event_is_not_a_cause() {
     let timeline = of(vec![
         transition("lb2", 50.0, 0.0, "MASTER", "BACKUP", "198.51.100.11 advertises priority 150"),
         event("lb2", 50.2, 0.0, "master-watched", "the master is watched by BFD"),
@@ -110,7 +110,7 @@ fn that_a_new_master_is_watched_is_not_the_cause_of_the_change() {
 }
 
 #[test]
-fn what_is_not_asked_for_is_left_out() {
+fn filters_select_incidents() {
     let entries = || {
         vec![
             event("lb1", 5.0, 0.0, "started", "x"),
@@ -130,7 +130,7 @@ fn what_is_not_asked_for_is_left_out() {
 }
 
 #[test]
-fn a_clock_that_is_set_moves_no_event_to_another_place() {
+fn clock_step_does_not_reorder_events() {
     // The clock is an hour behind at first, and is then corrected.
     let entries = vec![
         event("lb1", 10.0, -3600.0, "started", "first"),
@@ -150,54 +150,54 @@ fn at(address: &str) -> Option<IpAddr> {
     Some(address.parse().unwrap())
 }
 
-/// lb1 hands over to lb2, whose clock is off by `wrong` seconds.
-fn handover(wrong: f64) -> Vec<Entry> {
+/// lb1 hands over to lb2, whose clock is off by `offset` seconds.
+fn handover(offset: f64) -> Vec<Entry> {
     let (one, two) = (at("198.51.100.11"), at("198.51.100.12"));
-    let heard = |mut entry: Entry, peer| {
+    let received = |mut entry: Entry, peer| {
         entry.peer = peer;
         entry
     };
-    let said = |mut entry: Entry, address| {
+    let sent = |mut entry: Entry, address| {
         entry.address = address;
         entry
     };
     vec![
         event("lb1", 1000.0, 0.0, "order", "handover of A ordered"),
-        said(event("lb1", 1000.001, 0.0, "yielding", "sent 0 priority"), one),
-        heard(event("lb1", 1000.602, 0.0, "yielded", "taken over"), two),
-        heard(event("lb2", 7.0, 993.002 + wrong, "master-resigned", "resigned"), one),
-        said(transition("lb2", 7.6, 993.001 + wrong, "BACKUP", "MASTER", "it resigned"), two),
+        sent(event("lb1", 1000.001, 0.0, "yielding", "sent 0 priority"), one),
+        received(event("lb1", 1000.602, 0.0, "yielded", "taken over"), two),
+        received(event("lb2", 7.0, 993.002 + offset, "master-resigned", "resigned"), one),
+        sent(transition("lb2", 7.6, 993.001 + offset, "BACKUP", "MASTER", "it resigned"), two),
     ]
 }
 
 #[test]
 fn adverts_show_how_clocks_differ() {
-    for wrong in [0.0, 125.0, -7200.0] {
-        let timeline = of(handover(wrong));
+    for offset in [0.0, 125.0, -7200.0] {
+        let timeline = of(handover(offset));
         assert_eq!(timeline.nodes, ["lb1", "lb2"]);
         let [clock] = timeline.clocks.as_slice() else { panic!("{:?}", timeline.clocks) };
-        assert!((clock.ahead - wrong).abs() < 0.01, "{clock:?}");
+        assert!((clock.ahead - offset).abs() < 0.01, "{clock:?}");
         assert_eq!((clock.node.as_str(), clock.adverts), ("lb2", 2));
         assert_eq!(timeline.incidents.len(), 1, "{}", timeline.text(&time));
         let text = timeline.text(&time);
         assert!(text.contains("lb1: handover of A ordered\n"), "{text}");
         assert!(text.contains("+0.60 s  lb2: A BACKUP → MASTER"), "{text}");
-        assert_eq!(text.contains("measured from 2 adverts"), wrong != 0.0, "{text}");
+        assert_eq!(text.contains("measured from 2 adverts"), offset != 0.0, "{text}");
     }
 }
 
 #[test]
-fn one_advert_that_came_late_is_no_wrong_clock() {
+fn single_late_advert_is_not_a_clock_offset() {
     // The link was broken for half an hour while both were MASTER.
-    let mut said = transition("lb1", 100.0, 0.0, "BACKUP", "MASTER", "x");
-    said.address = at("198.51.100.11");
-    let mut heard = event("lb2", 1900.0, 0.0, "higher-priority", "x");
-    heard.peer = at("198.51.100.11");
-    assert_eq!(of(vec![said, heard]).clocks, []);
+    let mut sent = transition("lb1", 100.0, 0.0, "BACKUP", "MASTER", "x");
+    sent.address = at("198.51.100.11");
+    let mut received = event("lb2", 1900.0, 0.0, "higher-priority", "x");
+    received.peer = at("198.51.100.11");
+    assert_eq!(of(vec![sent, received]).clocks, []);
 }
 
 #[test]
-fn nodes_and_instances_that_differ_by_a_number_are_not_one() {
+fn names_that_differ_by_a_number_are_not_merged() {
     let fault = |node: &str, up: f64, name: &str| {
         let entry = transition(node, up, 0.0, "BACKUP", "FAULT", "script chk is down");
         change(entry, |record| record.subject = Some(name.into()))
@@ -210,7 +210,7 @@ fn nodes_and_instances_that_differ_by_a_number_are_not_one() {
 }
 
 #[test]
-fn nodes_with_one_router_id_are_told_apart() {
+fn nodes_with_the_same_router_id_get_distinct_names() {
     let mut all = vec![transition("LVS", 1.0, 0.0, "MASTER", "FAULT", "x")];
     let mut other = vec![transition("LVS", 1.1, 0.0, "BACKUP", "MASTER", "y")];
     control::journal::name_apart(&all, &mut other, "2");

@@ -21,7 +21,7 @@ impl Timeline {
             out.push('\n');
         }
         for clock in &self.clocks {
-            let way = if clock.ahead > 0.0 { "ahead of" } else { "behind" };
+            let direction = if clock.ahead > 0.0 { "ahead of" } else { "behind" };
             let by = clock.ahead.abs();
             if by >= 0.1 {
                 let adverts = match clock.adverts {
@@ -29,7 +29,7 @@ impl Timeline {
                     many => format!("{many} adverts"),
                 };
                 let text = format!(
-                    "The clock of {} is {} {way} that of {}, measured from {adverts}; its times are corrected.",
+                    "The clock of {} is {} {direction} that of {}, measured from {adverts}; its times are corrected.",
                     clock.node,
                     span(by),
                     self.nodes[0],
@@ -58,12 +58,12 @@ impl Incident {
     fn write(&self, out: &mut String, names_node: bool, time: &dyn Fn(Timestamp) -> String) {
         let lines = lines(&self.events);
         let Some((cause, rest)) = lines.split_first() else { return };
-        let begin = cause.moment.at;
+        let start = cause.moment.at;
         let mark = if self.severity() == Severity::Info { ' ' } else { '!' };
-        let _ = write!(out, "{}.{:03} {mark} ", time(begin), begin.subsec_micros() / 1000);
+        let _ = write!(out, "{}.{:03} {mark} ", time(start), start.subsec_micros() / 1000);
         cause.write(out, names_node, INDENT);
         for line in rest {
-            let after = seconds(begin, line.moment.at);
+            let after = seconds(start, line.moment.at);
             let _ = write!(out, "{:INDENT$}{after:+.2} s  ", "");
             line.write(out, names_node, 2 * INDENT);
         }
@@ -99,10 +99,10 @@ fn lines(events: &[Moment]) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     let (mut first_line, mut last_line) = (HashMap::new(), HashMap::new());
     for (index, moment) in events.iter().enumerate() {
-        let place = *first_line.entry(moment.gist()).or_insert(lines.len());
+        let position = *first_line.entry(moment.repeat_key()).or_insert(lines.len());
         let hides_the_end =
-            last_event[&topic(moment)] == index && last_line.get(&topic(moment)) != Some(&place);
-        if let Some(line) = lines.get_mut(place).filter(|_| !hides_the_end) {
+            last_event[&topic(moment)] == index && last_line.get(&topic(moment)) != Some(&position);
+        if let Some(line) = lines.get_mut(position).filter(|_| !hides_the_end) {
             (line.again, line.last) = (line.again + 1, moment.at);
         } else {
             last_line.insert(topic(moment), lines.len());
@@ -124,7 +124,7 @@ impl Line<'_> {
         if names_node {
             let _ = write!(text, "{node}: ");
         }
-        text.push_str(&self.moment.words());
+        text.push_str(&self.moment.description());
         if *repeated > 0 {
             let _ = write!(text, " ({repeated} more times before)");
         }
@@ -145,7 +145,7 @@ impl Line<'_> {
 
 impl Moment {
     /// What happened and why, in one sentence.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn description(&self) -> String {
         let event = &self.event;
         let what = match (&event.subject, &event.from, &event.to) {
             (Some(name), Some(from), Some(to)) if event.kind == "transition" => {

@@ -48,18 +48,18 @@ fn failover(text: &str) -> (SourceMap, Model) {
 }
 
 fn proxy(text: &str) -> (SourceMap, Config) {
-    let world = haproxy_cfg::Memory::new().with("/haproxy.cfg", format!("{text}\n"));
+    let files = haproxy_cfg::Memory::new().with("/haproxy.cfg", format!("{text}\n"));
     let options = haproxy_cfg::Options::default();
-    let loaded = haproxy_cfg::load(&[PathBuf::from("/haproxy.cfg")], &options, &world);
+    let loaded = haproxy_cfg::load(&[PathBuf::from("/haproxy.cfg")], &options, &files);
     let config = loaded.config.unwrap_or_else(|| panic!("{:?}", loaded.findings));
     (loaded.sources, config)
 }
 
 /// The names of the findings, each with the text that it points at.
-fn names(told: &Report) -> Vec<String> {
-    let place =
-        |it: &diagnose::Finding| told.sources.text(it.primary.as_ref().unwrap().span).to_owned();
-    told.findings.iter().map(|it| format!("{}: {}", it.code.name(), place(it))).collect()
+fn names(report: &Report) -> Vec<String> {
+    let marked =
+        |it: &diagnose::Finding| report.sources.text(it.primary.as_ref().unwrap().span).to_owned();
+    report.findings.iter().map(|it| format!("{}: {}", it.code.name(), marked(it))).collect()
 }
 
 fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
@@ -69,14 +69,14 @@ fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
     diagnose::check(&Files { failover, proxy }, around)
 }
 
-fn said(vrrp: &str, cfg: &str) -> Vec<String> {
+fn findings_of(vrrp: &str, cfg: &str) -> Vec<String> {
     names(&together(vrrp, cfg, Surroundings::default()))
 }
 
 #[test]
-fn files_that_fit_together_are_left_in_peace() {
-    assert!(said(VRRP, PROXY).is_empty());
-    assert!(said(VRRP, &PROXY.replace("192.0.2.100:80", ":80")).is_empty());
+fn consistent_files_have_no_findings() {
+    assert!(findings_of(VRRP, PROXY).is_empty());
+    assert!(findings_of(VRRP, &PROXY.replace("192.0.2.100:80", ":80")).is_empty());
 }
 
 #[test]
@@ -88,13 +88,13 @@ fn announcements_must_fit_the_proxy_too() {
     };
     let has = |_| false;
     let around = Surroundings { has: Some(&has), refuses_absent: true };
-    let said = |tracked| names(&together(&announcing(tracked), PROXY, around));
-    assert_eq!(said("track_proxy backend servers"), Vec::<String>::new());
+    let findings_of = |tracked| names(&together(&announcing(tracked), PROXY, around));
+    assert_eq!(findings_of("track_proxy backend servers"), Vec::<String>::new());
     for (tracked, code) in
         [("track_proxy frontend www", "no-such-section"), ("", "proxy-not-watched")]
     {
-        let told = together(&announcing(tracked), PROXY, around);
-        let codes: Vec<_> = told.findings.iter().map(|it| it.code.name()).collect();
+        let report = together(&announcing(tracked), PROXY, around);
+        let codes: Vec<_> = report.findings.iter().map(|it| it.code.name()).collect();
         assert_eq!(codes, [code], "{tracked}");
     }
 }
@@ -102,29 +102,29 @@ fn announcements_must_fit_the_proxy_too() {
 #[test]
 fn a_virtual_ip_without_a_bind_is_found() {
     let more = VRRP.replace("192.0.2.100/24", "192.0.2.100/24\n        192.0.2.101/24");
-    assert_eq!(said(&more, PROXY), ["unserved-address: 192.0.2.101/24"]);
+    assert_eq!(findings_of(&more, PROXY), ["unserved-address: 192.0.2.101/24"]);
     let balanced = more
         + "virtual_server 192.0.2.101 443 {\n protocol TCP\n real_server 192.0.2.9 443 {\n }\n}\n";
-    assert!(said(&balanced, PROXY).is_empty());
+    assert!(findings_of(&balanced, PROXY).is_empty());
 }
 
 #[test]
-fn a_bind_to_nobodys_address_has_its_remedy() {
+fn bind_to_an_unknown_address_gets_a_suggestion() {
     let has = |ip: IpAddr| ip == IpAddr::from([192, 0, 2, 1]);
     let around = Surroundings { has: Some(&has), refuses_absent: false };
-    let told = together(VRRP, &PROXY.replace("192.0.2.100:80", "192.0.2.110:80"), around);
-    let all = names(&told);
+    let report = together(VRRP, &PROXY.replace("192.0.2.100:80", "192.0.2.110:80"), around);
+    let all = names(&report);
     assert_eq!(all[0], "unserved-address: 192.0.2.100/24");
     assert!(all[1].starts_with("bind-nowhere: "), "{all:?}");
-    let suggestion = told.findings[1].suggestion.as_ref().unwrap();
-    assert_eq!(told.sources.text(suggestion.span), "192.0.2.110");
+    let suggestion = report.findings[1].suggestion.as_ref().unwrap();
+    assert_eq!(report.sources.text(suggestion.span), "192.0.2.110");
     assert_eq!(suggestion.replacement, "192.0.2.100");
     let own = PROXY.replace("bind 192.0.2.100:80", "bind 192.0.2.100:80\n    bind 192.0.2.1:81");
     assert!(together(VRRP, &own, around).findings.is_empty());
 }
 
 #[test]
-fn haproxy_itself_needs_help_on_a_backup() {
+fn haproxy_needs_nonlocal_bind_on_a_backup() {
     let around = Surroundings { has: None, refuses_absent: true };
     assert!(names(&together(VRRP, PROXY, around))[0].starts_with("bind-fails-on-backup: "));
     let transparent = PROXY.replace("192.0.2.100:80", "192.0.2.100:80 transparent");
@@ -134,7 +134,7 @@ fn haproxy_itself_needs_help_on_a_backup() {
 #[test]
 fn health_scripts_must_watch_the_proxy() {
     let with = |script: &str| {
-        said(&VRRP.replace("/usr/bin/killall -0 haproxy", script), PROXY)
+        findings_of(&VRRP.replace("/usr/bin/killall -0 haproxy", script), PROXY)
             .first()
             .map(|it| it.split(':').next().unwrap().to_owned())
     };
@@ -149,13 +149,14 @@ fn health_scripts_must_watch_the_proxy() {
     assert_eq!(with("nc -z 127.0.0.1 8080"), is("asks-closed-port"));
     assert_eq!(with("/etc/keepalived/check.sh"), None);
     let alone = VRRP.replace("    track_script {\n        chk\n    }\n", "");
-    assert!(said(&alone, PROXY)[0].starts_with("proxy-not-watched: "));
+    assert!(findings_of(&alone, PROXY)[0].starts_with("proxy-not-watched: "));
 }
 
 #[test]
 fn a_tracked_frontend_must_exist() {
-    let with =
-        |line: &str| said(&VRRP.replace("    track_script {\n        chk\n    }\n", line), PROXY);
+    let with = |line: &str| {
+        findings_of(&VRRP.replace("    track_script {\n        chk\n    }\n", line), PROXY)
+    };
     assert!(with("    track_proxy frontend web\n").is_empty());
     assert!(with("    track_proxy\n").is_empty());
     assert!(with("    track_proxy backend servers weight -60\n").is_empty());
@@ -166,32 +167,32 @@ fn a_tracked_frontend_must_exist() {
 }
 
 #[test]
-fn a_local_server_may_be_asked() {
+fn script_may_check_a_local_server() {
     let local = PROXY.replace("192.0.2.11:80", "127.0.0.1:8080");
     assert!(
-        said(&VRRP.replace("/usr/bin/killall -0 haproxy", "nc -z 127.0.0.1 8080"), &local)
+        findings_of(&VRRP.replace("/usr/bin/killall -0 haproxy", "nc -z 127.0.0.1 8080"), &local)
             .is_empty()
     );
 }
 
 #[test]
-fn a_table_that_dies_with_the_node_is_mentioned() {
+fn unreplicated_stick_table_is_reported() {
     let sticks = PROXY.replace(
         "backend servers\n",
         "backend servers\n    stick-table type ip size 1m\n    stick on src\n",
     );
-    assert!(said(VRRP, &sticks)[0].starts_with("sticking-not-shared: "));
+    assert!(findings_of(VRRP, &sticks)[0].starts_with("sticking-not-shared: "));
 }
 
 fn compared(one: &str, other: &str) -> Vec<String> {
     let ((_, model), (a, one), (b, other)) = (failover(VRRP), proxy(one), proxy(other));
     let sides = [Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }];
-    let told = diagnose::compare(&sides, &[&model]);
-    told.findings.iter().map(|it| it.code.name().to_owned()).collect()
+    let report = diagnose::compare(&sides, &[&model]);
+    report.findings.iter().map(|it| it.code.name().to_owned()).collect()
 }
 
 #[test]
-fn the_proxies_behind_an_announced_address_listen_alike() {
+fn ports_of_an_announced_address_are_compared() {
     let (_, model) = failover("announce_instance A {\n virtual_ipaddress {\n 192.0.2.100\n }\n}\n");
     let ((a, one), (b, other)) = (proxy(PROXY), proxy(&PROXY.replace("100:80", "100:81")));
     let sides = [Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }];
@@ -200,7 +201,7 @@ fn the_proxies_behind_an_announced_address_listen_alike() {
 }
 
 #[test]
-fn the_proxies_of_a_group_serve_the_same() {
+fn differences_between_proxies_are_reported() {
     assert!(compared(PROXY, PROXY).is_empty());
     let with = |from: &str, to: &str| {
         let other = PROXY.replace(from, to);
@@ -256,7 +257,7 @@ fn routing_and_access_rules_are_compared() {
 }
 
 #[test]
-fn what_belongs_to_one_node_is_no_finding() {
+fn node_specific_values_are_not_reported() {
     let other =
         RULES.replace("lb1", "lb2").replace("192.0.2.1", "192.0.2.2").replace("first", "second");
     let other =

@@ -10,7 +10,7 @@ use control::{Balancing, balancing};
 use inspect::api::{Api, Error, encoded};
 
 /// Interval for counting open connections while waiting for a drain.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn servers(api: &Api, virtual_server: &str) -> Result<Balancing, Error> {
     api.read(&format!("/v1/servers?virtual_server={}", encoded(virtual_server)))
@@ -26,13 +26,13 @@ pub(super) fn wait_drained(
     let mut before = None;
     let mut followed = Followed::new();
     loop {
-        let left = match servers(api, virtual_server) {
-            Ok(shown) => Left::of(&shown, real_server, &mut followed),
+        let progress = match servers(api, virtual_server) {
+            Ok(shown) => Progress::of(&shown, real_server, &mut followed),
             // Only other nodes have this virtual server, or the balancer does not respond. The group's list shows which.
             Err(Error::Refused(_)) => return Ok(()),
             Err(error) => return Err(error),
         };
-        match left.verdict() {
+        match progress.verdict() {
             Verdict::Drained => return Ok(()),
             Verdict::Ended(name) => {
                 return Err(Error::InVain(format!(
@@ -45,17 +45,17 @@ pub(super) fn wait_drained(
                      quorum is lost"
                 )));
             }
-            Verdict::Waits if before != Some(left.open) => {
-                let Open { active, inactive } = left.open;
+            Verdict::InProgress if before != Some(progress.open) => {
+                let Open { active, inactive } = progress.open;
                 // As in `ipvsadm`: inactive connections are closing, or their protocol has no end
                 // of connection.
                 writeln!(out, "{active} active and {inactive} inactive connections")?;
                 out.flush()?;
-                before = Some(left.open);
+                before = Some(progress.open);
             }
-            Verdict::Waits => {}
+            Verdict::InProgress => {}
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -72,7 +72,7 @@ struct Open {
 
 /// The progress of a drain.
 #[derive(Debug, Default, PartialEq)]
-struct Left {
+struct Progress {
     /// Connections of draining servers.
     open: Open,
     /// Number of draining servers.
@@ -89,16 +89,16 @@ enum Verdict<'a> {
     /// removed.
     Drained,
     /// The drain is still in progress.
-    Waits,
+    InProgress,
     /// This server is not draining.
     Ended(&'a str),
     /// This server gets new clients as the sorry server.
     Sorry(&'a str),
 }
 
-impl Left {
+impl Progress {
     fn of(shown: &Balancing, real_server: &str, followed: &mut Followed) -> Self {
-        let mut left = Self::default();
+        let mut progress = Self::default();
         let all =
             shown.virtual_servers.iter().flat_map(|v| v.real_servers.iter().map(move |r| (v, r)));
         for (v, r) in all {
@@ -107,7 +107,7 @@ impl Left {
                 continue;
             }
             if v.sorry_server.as_ref().is_some_and(|it| it.active && it.name == r.name) {
-                left.sorry = Some(r.name.clone());
+                progress.sorry = Some(r.name.clone());
             }
             match r.order {
                 // A drain leaves a disabled server disabled.
@@ -117,14 +117,14 @@ impl Left {
                 ) => {}
                 Some(balancing::Override::Drain { .. }) => {
                     followed.insert(names);
-                    left.draining += 1;
-                    left.open.active += r.connections.active;
-                    left.open.inactive += r.connections.inactive;
+                    progress.draining += 1;
+                    progress.open.active += r.connections.active;
+                    progress.open.inactive += r.connections.inactive;
                 }
-                _ => left.other = Some(r.name.clone()),
+                _ => progress.other = Some(r.name.clone()),
             }
         }
-        left
+        progress
     }
 
     fn verdict(&self) -> Verdict<'_> {
@@ -132,7 +132,7 @@ impl Left {
             return Verdict::Sorry(name);
         }
         match &self.other {
-            _ if self.draining > 0 => Verdict::Waits,
+            _ if self.draining > 0 => Verdict::InProgress,
             Some(name) => Verdict::Ended(name),
             None => Verdict::Drained,
         }
@@ -160,8 +160,8 @@ mod tests {
         Balancing { virtual_servers: vec![web], ..Balancing::default() }
     }
 
-    fn first_look(shown: &Balancing, real_server: &str) -> Left {
-        Left::of(shown, real_server, &mut Followed::new())
+    fn first_poll(shown: &Balancing, real_server: &str) -> Progress {
+        Progress::of(shown, real_server, &mut Followed::new())
     }
 
     const DRAINING: Option<balancing::Override> =
@@ -172,34 +172,37 @@ mod tests {
     #[test]
     fn a_drain_is_waited_for_until_the_last_server_is_done() {
         let both = farm(vec![real(2, DRAINING), real(3, DRAINED)]);
-        let left = first_look(&both, "all");
-        assert_eq!(left.open, Open { active: 2, inactive: 1 });
-        assert_eq!(left.verdict(), Verdict::Waits);
-        assert_eq!(first_look(&both, "10.0.0.3").verdict(), Verdict::Drained);
+        let progress = first_poll(&both, "all");
+        assert_eq!(progress.open, Open { active: 2, inactive: 1 });
+        assert_eq!(progress.verdict(), Verdict::InProgress);
+        assert_eq!(first_poll(&both, "10.0.0.3").verdict(), Verdict::Drained);
         let disabled = farm(vec![real(2, Some(balancing::Override::Disable))]);
-        assert_eq!(first_look(&disabled, "all").verdict(), Verdict::Drained);
+        assert_eq!(first_poll(&disabled, "all").verdict(), Verdict::Drained);
         // A server that a reload has removed has no connections.
-        assert_eq!(first_look(&both, "10.0.0.4").verdict(), Verdict::Drained);
+        assert_eq!(first_poll(&both, "10.0.0.4").verdict(), Verdict::Drained);
     }
 
     #[test]
-    fn another_order_ends_the_waiting() {
+    fn cancelled_drain_ends_the_wait() {
         let all = farm(vec![real(2, None)]);
-        let left = first_look(&all, "10.0.0.2:80");
-        assert_eq!(left.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
+        let progress = first_poll(&all, "10.0.0.2:80");
+        assert_eq!(progress.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
     }
 
     #[test]
-    fn a_server_that_a_reload_calls_otherwise_is_not_drained() {
+    fn server_renamed_by_a_reload_is_not_drained() {
         let named = RealServer { found_by: Some("web1:80".to_owned()), ..real(2, DRAINING) };
         let mut followed = Followed::new();
-        assert_eq!(Left::of(&farm(vec![named]), "web1", &mut followed).verdict(), Verdict::Waits);
-        let left = Left::of(&farm(vec![real(2, None)]), "web1", &mut followed);
-        assert_eq!(left.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
+        assert_eq!(
+            Progress::of(&farm(vec![named]), "web1", &mut followed).verdict(),
+            Verdict::InProgress
+        );
+        let progress = Progress::of(&farm(vec![real(2, None)]), "web1", &mut followed);
+        assert_eq!(progress.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
     }
 
     #[test]
-    fn a_server_that_goes_on_as_the_sorry_server_is_not_drained() {
+    fn active_sorry_server_is_not_drained() {
         let name = "[10.0.0.2]:tcp:80";
         for (active, expected) in [(true, Verdict::Sorry(name)), (false, Verdict::Drained)] {
             let mut shown = farm(vec![real(2, DRAINED)]);
@@ -209,7 +212,7 @@ mod tests {
                 inhibit: false,
                 connections: Connections::default(),
             });
-            assert_eq!(first_look(&shown, "10.0.0.2").verdict(), expected);
+            assert_eq!(first_poll(&shown, "10.0.0.2").verdict(), expected);
         }
     }
 }

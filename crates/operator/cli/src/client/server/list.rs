@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differences_are_marked_and_a_silent_node_is_not_one() {
+    fn differences_are_marked_except_for_unreachable_nodes() {
         let rising = ServerState { state: "UP 1/3".into(), ..server("a", 2) };
         let silent =
             NodeServers { missed: Some(Missed::new(Reason::Unreachable, "")), ..node("lb3", []) };

@@ -64,7 +64,7 @@ pub(super) struct VirtualIp {
 
 impl VirtualIp {
     /// Whether it is certain that no node has the address.
-    pub(super) fn is_nobodys(&self) -> bool {
+    pub(super) fn has_no_master(&self) -> bool {
         // With only one known node, another one may have it.
         self.holders.is_empty()
             && self.nodes.len() > 1
@@ -90,7 +90,7 @@ pub(super) struct Service {
 
 impl Service {
     /// 2: it is down; 1: one of its servers is down, or requests fail; 0: healthy.
-    pub(super) fn trouble(&self) -> u8 {
+    pub(super) fn severity(&self) -> u8 {
         match self.is_down {
             true => 2,
             false => u8::from(
@@ -245,13 +245,13 @@ fn virtual_ips(nodes: &Nodes) -> Vec<VirtualIp> {
     let mut all: Vec<(&Router, VirtualIp)> = Vec::new();
     for node in &nodes.nodes {
         for router in &node.routers {
-            let place = all.iter().position(|(known, _)| known.is_same(router));
-            let place = place.unwrap_or_else(|| {
+            let index = all.iter().position(|(known, _)| known.is_same(router));
+            let index = index.unwrap_or_else(|| {
                 let instance = router.name.clone();
                 all.push((router, VirtualIp { instance, ..VirtualIp::default() }));
                 all.len() - 1
             });
-            let it = &mut all[place].1;
+            let it = &mut all[index].1;
             if it.address.is_empty() {
                 it.address.clone_from(&router.address);
             }
@@ -338,15 +338,15 @@ pub(super) mod tests {
             ("198.51.100.100", &["lb1".into()][..])
         );
         nodes.nodes[1].routers[0].state = None;
-        assert!(!virtual_ips(&nodes)[0].is_nobodys(), "lb1 may have it");
+        assert!(!virtual_ips(&nodes)[0].has_no_master(), "lb1 may have it");
     }
 
     #[test]
-    fn rates_are_those_between_two_looks() {
+    fn rates_come_from_two_samples() {
         let figures = figures();
         assert_eq!((figures.requests, figures.errors), (100.0, 10.0));
         let api = &figures.services[1];
-        assert_eq!((api.requests, api.errors, api.trouble()), (100.0, Some(10.0), 1));
+        assert_eq!((api.requests, api.errors, api.severity()), (100.0, Some(10.0), 1));
         assert_eq!(api.latency, Latency { p50: Some(3), p95: Some(3) });
         assert_eq!(figures.latency, api.latency);
         assert_eq!(figures.virtual_ips[0].holders, ["lb1"]);

@@ -58,19 +58,19 @@ impl Order {
         (Self::Name, "name"),
     ];
 
-    fn place(self) -> usize {
+    fn position(self) -> usize {
         Self::ALL.iter().position(|(it, _)| *it == self).unwrap_or(0)
     }
 
     fn sort(self, services: &mut [&Service]) {
-        let most = |a: f64, b: f64| b.total_cmp(&a);
+        let descending = |a: f64, b: f64| b.total_cmp(&a);
         let errors = |it: &Service| it.errors.unwrap_or(0.0);
         services.arrange_by(|a, b| match self {
             Self::Problems => {
-                b.trouble().cmp(&a.trouble()).then_with(|| most(a.requests, b.requests))
+                b.severity().cmp(&a.severity()).then_with(|| descending(a.requests, b.requests))
             }
-            Self::Requests => most(a.requests, b.requests),
-            Self::Errors => most(errors(a), errors(b)),
+            Self::Requests => descending(a.requests, b.requests),
+            Self::Errors => descending(errors(a), errors(b)),
             Self::Latency => b.latency.p95.cmp(&a.latency.p95),
             Self::Name => a.name.cmp(&b.name),
         });
@@ -83,21 +83,21 @@ pub(super) struct View {
     order: Order,
     pub(super) is_paused: bool,
     /// The scroll offset in the table of services.
-    passed: usize,
+    scroll: usize,
     /// Why there are no new figures.
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 impl View {
     pub(super) fn press(&mut self, key: Key) {
         match key {
             Key::Sort => {
-                self.order = Order::ALL[(self.order.place() + 1) % Order::ALL.len()].0;
-                self.passed = 0;
+                self.order = Order::ALL[(self.order.position() + 1) % Order::ALL.len()].0;
+                self.scroll = 0;
             }
             Key::Pause => self.is_paused = !self.is_paused,
-            Key::Up => self.passed = self.passed.saturating_sub(1),
-            Key::Down => self.passed += 1,
+            Key::Up => self.scroll = self.scroll.saturating_sub(1),
+            Key::Down => self.scroll += 1,
             Key::Quit => {}
         }
     }
@@ -134,17 +134,17 @@ impl View {
                 row(columns, ["SERVICE", "STATE", "REQ/S", "ERR/S", "P50", "P95", "OPEN"]),
                 6,
             ));
-            self.passed = self.passed.min(services.len().saturating_sub(room));
-            lines.extend(services.into_iter().skip(self.passed).take(room));
+            self.scroll = self.scroll.min(services.len().saturating_sub(room));
+            lines.extend(services.into_iter().skip(self.scroll).take(room));
         }
         if size.is_some() {
             lines.truncate(rows.saturating_sub(1));
             lines.resize_with(rows.saturating_sub(1), Line::default);
-            let order = Order::ALL[self.order.place()].1;
+            let order = Order::ALL[self.order.position()].1;
             let pause = if self.is_paused { "p resume" } else { "p pause" };
             lines.push(Line::coloured(format!("q quit  {pause}  s sort: {order}  ↑↓ scroll"), 6));
             for line in &mut lines {
-                line.text = cut(&line.text, columns);
+                line.text = truncate(&line.text, columns);
             }
         }
         lines
@@ -169,8 +169,8 @@ impl View {
             }
         }
         lines.push(Line::new(traffic));
-        let trouble = self.trouble.as_ref().and_then(|text| text.lines().next());
-        lines.extend(trouble.map(|text| Line::coloured(format!("! not updating: {text}"), 1)));
+        let error = self.error.as_ref().and_then(|text| text.lines().next());
+        lines.extend(error.map(|text| Line::coloured(format!("! not updating: {text}"), 1)));
         lines
     }
 
@@ -188,14 +188,14 @@ impl View {
     }
 }
 
-/// Adds a part after an empty line. Beyond `most` lines, it is cut off with a count of the rest.
-fn add(lines: &mut Vec<Line>, mut part: Vec<Line>, most: usize) {
+/// Adds a part after an empty line. Beyond `limit` lines, it is cut off with a count of the rest.
+fn add(lines: &mut Vec<Line>, mut part: Vec<Line>, limit: usize) {
     if part.is_empty() {
         return;
     }
-    if part.len() > most {
-        let more = part.len() - most + 1;
-        part.truncate(most - 1);
+    if part.len() > limit {
+        let more = part.len() - limit + 1;
+        part.truncate(limit - 1);
         part.push(Line::new(format!("  and {more} more")));
     }
     lines.push(Line::default());
@@ -214,7 +214,7 @@ fn virtual_ips(all: &[VirtualIp]) -> Vec<Line> {
         let nodes = nodes.collect::<Vec<_>>().join("  ");
         let text = format!("{:<15}  {:<10}  {nodes}", it.address, it.instance);
         match it.holders.len() {
-            0 if it.is_nobodys() => Line::coloured(text + "  no MASTER", 1),
+            0 if it.has_no_master() => Line::coloured(text + "  no MASTER", 1),
             0 | 1 => Line::new(text),
             _ => Line::coloured(text + "  multiple MASTERs", 1),
         }
@@ -236,7 +236,7 @@ fn service_line(service: &Service, indent: &str, columns: usize) -> Line {
             &service.sessions.to_string(),
         ],
     );
-    match service.trouble() {
+    match service.severity() {
         2 => Line::coloured(text, 1),
         1 => Line::coloured(text, 3),
         _ => Line::new(text),
@@ -246,16 +246,16 @@ fn service_line(service: &Service, indent: &str, columns: usize) -> Line {
 /// A row of the table. The name gets the remaining width.
 fn row(columns: usize, [name, state, requests, errors, p50, p95, open]: [&str; 7]) -> String {
     let width = columns.saturating_sub(54).clamp(12, 40);
-    let (name, state) = (cut(name, width), cut(state, 10));
+    let (name, state) = (truncate(name, width), truncate(state, 10));
     format!("{name:<width$}  {state:<10}  {requests:>7} {errors:>6} {p50:>7} {p95:>7} {open:>7}")
 }
 
-/// Truncates a text to `most` characters.
-fn cut(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
+/// Truncates a text to `limit` characters.
+fn truncate(text: &str, limit: usize) -> String {
+    if text.chars().count() <= limit {
         return text.to_owned();
     }
-    text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
+    text.chars().take(limit.saturating_sub(1)).chain(['…']).collect()
 }
 
 /// Formats a rate per second.
@@ -301,11 +301,13 @@ mod tests {
             assert!(widest <= usize::from(size.0), "{widest}: {}", texts(&lines));
         }
         let text = texts(&view.lines(&figures, Some((80, 24))));
-        let place = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}: {text}"));
-        assert!(place("! problem 0") < place("and 15 more"));
-        assert!(place("lb1 MASTER (150)  lb2 BACKUP (150)") < place("\napi "));
-        assert!(place("\napi ") < place("\n  b  ") && place("\n  b  ") < place("\n  a  "));
-        assert!(place("\n  a  ") < place("\nidle"));
+        let position = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}: {text}"));
+        assert!(position("! problem 0") < position("and 15 more"));
+        assert!(position("lb1 MASTER (150)  lb2 BACKUP (150)") < position("\napi "));
+        assert!(
+            position("\napi ") < position("\n  b  ") && position("\n  b  ") < position("\n  a  ")
+        );
+        assert!(position("\n  a  ") < position("\nidle"));
         assert!(text.ends_with("s sort: problems  ↑↓ scroll\n"), "{text}");
         view.press(Key::Sort);
         for _ in 0..3 {

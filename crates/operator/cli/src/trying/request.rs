@@ -38,7 +38,7 @@ struct Url<'a> {
 impl<'a> Url<'a> {
     fn parse(text: &'a str) -> Result<Self, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-        let (scheme, usual) = match scheme {
+        let (scheme, default_port) = match scheme {
             "http" => (Scheme::Http, Some(80)),
             "https" => (Scheme::Https, Some(443)),
             "tcp" => (Scheme::Tcp, None),
@@ -61,7 +61,7 @@ impl<'a> Url<'a> {
         };
         let port = match port {
             Some(port) => port.parse().map_err(|_| format!("'{text}': '{port}' is not a port"))?,
-            None => usual
+            None => default_port
                 .ok_or_else(|| format!("'{text}': the URL needs a port, as in tcp://db:5432"))?,
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -77,7 +77,7 @@ fn address(text: &str, port: u16) -> Result<SocketAddr, String> {
 }
 
 /// Parses a request as `[METHOD] URL`. Fails if it is invalid, or no frontend listens there.
-pub(super) fn question(
+pub(super) fn build(
     config: &Config,
     request: &[String],
     client: &Client,
@@ -91,11 +91,11 @@ pub(super) fn question(
     let source = client.from.as_deref().map(|from| address(from, CLIENT_PORT)).transpose()?;
     let source = source.unwrap_or(SocketAddr::new(CLIENT, CLIENT_PORT));
     let to = client.to.as_deref().map(|to| address(to, url.port)).transpose()?;
-    let asked = to.map(|to| to.ip()).or_else(|| url.host.parse().ok());
+    let destination = to.map(|to| to.ip()).or_else(|| url.host.parse().ok());
     let port = to.map_or(url.port, |to| to.port());
     let frontend = client.frontend.as_deref();
-    let (place, listens) = listener(config, &url, port, asked, source.ip(), frontend)?;
-    let bind = &config.proxies[place.0].binds[place.1];
+    let (index, listens) = listener(config, &url, port, destination, source.ip(), frontend)?;
+    let bind = &config.proxies[index.0].binds[index.1];
     let name = client.sni.clone().or_else(|| {
         let is_name = url.host.parse::<IpAddr>().is_err() && !url.host.is_empty();
         (url.scheme == Scheme::Https && is_name).then(|| url.host.to_owned())
@@ -124,9 +124,9 @@ pub(super) fn question(
         parts.map(|(backend, server)| (backend.to_owned(), server.to_owned()))
     });
     Ok(DryRunRequest {
-        bind: place,
+        bind: index,
         source,
-        destination: SocketAddr::new(asked.or(listens).unwrap_or(SERVICE), port),
+        destination: SocketAddr::new(destination.or(listens).unwrap_or(SERVICE), port),
         tls,
         bytes,
         down: down.collect::<Result<_, _>>()?,
@@ -181,7 +181,7 @@ fn listener(
     config: &Config,
     url: &Url<'_>,
     port: u16,
-    asked: Option<IpAddr>,
+    destination: Option<IpAddr>,
     source: IpAddr,
     name: Option<&str>,
 ) -> Result<((usize, usize), Option<IpAddr>), String> {
@@ -191,7 +191,7 @@ fn listener(
     let mut found: Vec<((usize, usize), Option<IpAddr>)> = Vec::new();
     let mut likely = Vec::new();
     let mut others = Vec::new();
-    for (place, proxy) in fronts {
+    for (index, proxy) in fronts {
         let binds = proxy.binds.iter().enumerate();
         for (line, bind, endpoint) in
             binds.flat_map(|(line, bind)| bind.endpoints.iter().map(move |it| (line, bind, it)))
@@ -200,12 +200,12 @@ fn listener(
                 Endpoint::Ip(it) => (Some(it.ip()), it.port() == port),
                 _ => (None, false),
             };
-            let is_likely = ip.is_some_and(|ip| reaches(asked.unwrap_or(source), bind, ip));
+            let is_likely = ip.is_some_and(|ip| reaches(destination.unwrap_or(source), bind, ip));
             // Behind another proxy, the original destination may have either IP version.
-            let direct = asked.filter(|_| !bind.accept_proxy);
+            let direct = destination.filter(|_| !bind.accept_proxy);
             let here = here && direct.zip(ip).is_none_or(|(to, ip)| takes_family(to, bind, ip));
             let ip = ip.filter(|ip| !ip.is_unspecified());
-            let here = here && (asked.is_none() || ip.is_none() || ip == asked);
+            let here = here && (destination.is_none() || ip.is_none() || ip == destination);
             let wanted = name.is_none_or(|name| *proxy.name == *name);
             // A frontend that is selected by name is used whatever it listens on.
             if wanted && fits(proxy, bind, url.scheme) && (here || name.is_some()) {
@@ -213,8 +213,8 @@ fn listener(
                 // frontend selected by name.
                 let exact = here && (ip.is_some() || name.is_some());
                 let at = if exact { 0 } else { found.len() };
-                found.insert(at, ((place, line), ip));
-                likely.extend((here && is_likely).then_some(((place, line), ip)));
+                found.insert(at, ((index, line), ip));
+                likely.extend((here && is_likely).then_some(((index, line), ip)));
             }
             let tls = if bind.tls.is_some() { " ssl" } else { "" };
             let mode = if proxy.mode == Mode::Tcp { " (tcp)" } else { "" };
