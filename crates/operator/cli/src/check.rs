@@ -20,8 +20,8 @@ use inspect::configuration::{Checked, Found, Scope, Texts, check, sort};
 use inspect::terminal;
 use keepalived_conf::pair;
 
-use crate::cli::offline::CheckOptions;
-use crate::cli::standfast::Format;
+use crate::arguments::offline::CheckOptions;
+use crate::arguments::standfast::Format;
 
 /// Exit status of a check that found errors.
 pub(crate) const FOUND: u8 = 2;

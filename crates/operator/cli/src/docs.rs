@@ -11,7 +11,7 @@ use keepalived_conf::checks::Elsewhere;
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 use supervisor::reading;
 
-use crate::cli::standfast::Cli;
+use crate::arguments::standfast::Cli;
 
 #[derive(Default)]
 struct Page {

@@ -17,9 +17,9 @@ use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
 use sorting::Arrange as _;
 
+use crate::arguments::offline::DoctorOptions;
 use crate::check::{FOUND, UNREADABLE, WARNED};
-use crate::cli::offline::DoctorOptions;
-use crate::client;
+use crate::commands;
 
 /// `standfast doctor`.
 pub(crate) fn run(options: &DoctorOptions) -> u8 {
@@ -46,12 +46,12 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
             .unseen
             .extend(["proxy", "certificates"].map(|it| (it, "haproxy.cfg has errors".to_owned())));
     }
-    snapshot.daemon_answers = client::responds(&options.daemon.api());
+    snapshot.daemon_answers = commands::responds(&options.daemon.api());
     if snapshot.original_daemon().is_some() {
         let why = "the original Keepalived is running: see journalctl -u keepalived";
         snapshot.unseen.push(("state of virtual IPs", why.to_owned()));
     }
-    let problems = client::problems(&options.daemon.api()).unwrap_or_else(|error| {
+    let problems = commands::problems(&options.daemon.api()).unwrap_or_else(|error| {
         snapshot.unseen.push(("running daemon", error.to_string()));
         unresponsive_daemon(&error).into_iter().collect()
     });
@@ -111,10 +111,10 @@ fn area(problem: &Problem, proxy: Option<&Config>) -> Option<&'static str> {
 }
 
 /// The problem of a daemon that accepts the connection and does not respond.
-fn unresponsive_daemon(error: &client::Error) -> Option<Problem> {
+fn unresponsive_daemon(error: &commands::Error) -> Option<Problem> {
     let command = match error {
-        client::Error::Suspended(pid) => format!("kill -CONT {pid}"),
-        client::Error::Io(_) => "journalctl -u standfast -u keepalived -n 50".to_owned(),
+        commands::Error::Suspended(pid) => format!("kill -CONT {pid}"),
+        commands::Error::Io(_) => "journalctl -u standfast -u keepalived -n 50".to_owned(),
         _ => return None,
     };
     let what = "the daemon does not respond".to_owned();

@@ -2,7 +2,7 @@
 //!
 //! That program has no configuration parser. For `standfast lab FILE…` it calls back: see [`print_plan`].
 
-mod own;
+mod network;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::cli::standfast::LabAction;
+use crate::arguments::standfast::LabAction;
 
 /// The word after `role` that selects [`print_plan`].
 pub const PLAN_WORD: &str = "lab-plan";
@@ -57,7 +57,7 @@ pub fn print_plan(files: impl Iterator<Item = OsString>) -> u8 {
     let files: Vec<PathBuf> = files.map(PathBuf::from).collect();
     // Lua scripts in the files may print too.
     let printed = sys::terminal::take_output().and_then(|mut output| {
-        let plan = own::plan(&files).map_err(io::Error::other)?;
+        let plan = network::plan(&files).map_err(io::Error::other)?;
         output.write_all(&serde_json::to_vec(&plan)?)
     });
     if let Err(error) = &printed {

@@ -1,19 +1,19 @@
 //! The command lines of `standfast`, `keepalived` and `genhash`.
 #![forbid(unsafe_code)]
 
+mod arguments;
 mod check;
-mod cli;
-mod client;
+mod commands;
 #[cfg(test)]
 mod docs;
 mod doctor;
+mod dry_run;
 mod keywords;
 mod lab_commands;
-mod logged;
+mod log_lines;
 mod pages;
 mod plan;
 mod timeline;
-mod trying;
 
 use clap::Parser as _;
 use diagnose::timeline::Choice;
@@ -22,7 +22,7 @@ use inspect::terminal::{self, Color};
 use process::output::print;
 use supervisor::options::Action;
 
-use crate::cli::standfast::{Cli, Command};
+use crate::arguments::standfast::{Cli, Command};
 pub use crate::lab_commands::{PLAN_WORD, print_plan};
 
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.
@@ -77,10 +77,10 @@ pub fn standfast() -> u8 {
         Command::Doctor(options) => doctor::run(&options),
         Command::Keywords { haproxy, word } => keywords::run(&word, haproxy),
         Command::Status { daemon, check: true, health, .. } => {
-            let (line, status) = client::check(&daemon.api(), health);
+            let (line, status) = commands::check(&daemon.api(), health);
             print(&line).max(status)
         }
-        Command::Status { daemon, json, .. } => match client::status(&daemon.api(), json) {
+        Command::Status { daemon, json, .. } => match commands::status(&daemon.api(), json) {
             Ok(overview) => match print(&overview.text) {
                 0 if overview.is_split => SPLIT,
                 printed => printed,
@@ -88,48 +88,50 @@ pub fn standfast() -> u8 {
             Err(error) => print_result(Err(error)),
         },
         Command::Explain { name, daemon, json } => {
-            let show = |it: logged::Explained| if json { it.json() } else { it.text() };
+            let show = |it: log_lines::Explained| if json { it.json() } else { it.text() };
             if let Some(text) = check::explained(&name) {
                 return print(&text);
             }
-            match logged::explain(&name) {
+            match log_lines::explain(&name) {
                 Some(explained) => print(&show(explained)),
                 None => {
-                    print_result(client::explain(&daemon.api(), &name, json).or_else(|error| {
-                        match logged::explain_termination(&name) {
+                    print_result(commands::explain(&daemon.api(), &name, json).or_else(|error| {
+                        match log_lines::explain_termination(&name) {
                             Some(explained) => Ok(show(explained)),
-                            None => Err(logged::hint(&name).map_or(error, Error::Refused)),
+                            None => Err(log_lines::hint(&name).map_or(error, Error::Refused)),
                         }
                     }))
                 }
             }
         }
-        Command::Try(options) => trying::run(options),
+        Command::Try(options) => dry_run::run(options),
         Command::Handover(command) => {
-            print_result(client::handover(&command, &mut std::io::stdout()))
+            print_result(commands::handover(&command, &mut std::io::stdout()))
         }
         Command::Events { name, follow, daemon, json } => {
             let out = &mut std::io::stdout().lock();
-            let printed = client::events(&daemon.api(), name.as_deref(), follow, json, out);
+            let printed = commands::events(&daemon.api(), name.as_deref(), follow, json, out);
             print_result(printed.map(|()| String::new()))
         }
         Command::Tail(options) => {
             let (json, colour) = (options.json, terminal::colour(options.color));
             let (api, out) = (options.daemon.api(), &mut std::io::stdout().lock());
-            let format = client::TailFormat { json, colour };
+            let format = commands::TailFormat { json, colour };
             print_result(match options.recent() {
-                Some(Ok(query)) => client::recent(&api, &query, options.local, format),
+                Some(Ok(query)) => commands::recent(&api, &query, options.local, format),
                 Some(Err(reason)) => Err(Error::Refused(reason)),
-                None => client::tail(&api, &options.choice(), format, out).map(|()| String::new()),
+                None => {
+                    commands::tail(&api, &options.choice(), format, out).map(|()| String::new())
+                }
             })
         }
         Command::Top(options) => {
-            let format = client::TopFormat {
+            let format = commands::TopFormat {
                 json: options.json,
                 once: options.once,
                 colour: terminal::colour(options.color),
             };
-            print_result(client::top(&options.daemon.api(), format))
+            print_result(commands::top(&options.daemon.api(), format))
         }
         Command::Plan(options) => plan::run(&options),
         Command::Apply(options) => apply::apply(&options),
@@ -139,7 +141,7 @@ pub fn standfast() -> u8 {
             // A daemon adds the other nodes, and also serves users who may not read the files.
             let from_daemon = match json || !with.is_empty() || journals.are_named() {
                 true => None,
-                false => client::timeline(&daemon.api(), &choice).ok(),
+                false => commands::timeline(&daemon.api(), &choice).ok(),
             };
             print_journal(
                 from_daemon.map_or_else(|| timeline::timeline(&journals, &with, &choice, json), Ok),
@@ -153,8 +155,8 @@ pub fn standfast() -> u8 {
             let presentation = terminal::Presentation::new(Color::Never, false);
             print_result(inspect::reload::reload(selection.target(), dry_run, presentation))
         }
-        Command::Upgrade { selection } => print_result(client::upgrade(selection.target())),
-        Command::Server { action } => client::server(action),
+        Command::Upgrade { selection } => print_result(commands::upgrade(selection.target())),
+        Command::Server { action } => commands::server(action),
         Command::Genhash { options } => genhash(&options),
         Command::Demo => lab_commands::demo(),
         Command::Lab { files, scenario, action } => {

@@ -1,14 +1,13 @@
 //! Shell completions and man pages, made from the definitions of the commands.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 
-use crate::cli::offline::Pages;
-use crate::cli::standfast::Cli;
+use crate::arguments::offline::Pages;
+use crate::arguments::standfast::Cli;
 
 /// The manual section for administration commands.
 const SECTION: &str = "8";

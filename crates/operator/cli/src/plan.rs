@@ -4,7 +4,7 @@ use inspect::configuration::Texts;
 use inspect::plan::{Failure, Plan, of_files, text};
 use inspect::terminal::{self, Presentation};
 
-use crate::cli::live::PlanOptions;
+use crate::arguments::live::PlanOptions;
 
 /// Exit status when a reload would change something.
 const CHANGES: u8 = 2;

@@ -16,7 +16,7 @@ use inspect::configuration::{Checked, Texts};
 use inspect::{plan, terminal};
 use sorting::Arrange as _;
 
-use crate::cli::offline::FixOptions;
+use crate::arguments::offline::FixOptions;
 
 /// Exit status when there are fixes that were not written.
 const NOT_WRITTEN: u8 = 1;

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::nodes::{Nodes, Refusal, TIMEOUT};
 use super::{Error, done, pretty};
-use crate::cli::server::{OverrideOptions, Scope, Selection, ServerAction};
+use crate::arguments::server::{OverrideOptions, Scope, Selection, ServerAction};
 
 /// The exit status for an invalid command line.
 const USAGE: u8 = 2;

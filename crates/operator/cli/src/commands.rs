@@ -3,8 +3,8 @@
 
 mod drift;
 mod events;
+mod explain_proxy;
 mod handover;
-mod parts;
 mod recent;
 mod server;
 mod tail;
@@ -275,7 +275,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     };
     let proxies = status.as_ref().map_or_else(|_| proxies::running(), |it| it.proxies.clone());
     let of_proxies = || {
-        let state = parts::explain(&proxies, name, now(), &local_time)?;
+        let state = explain_proxy::explain(&proxies, name, now(), &local_time)?;
         let requests = Named::among(&proxies, name).map(|it| recent::explain(api, it, name));
         Some(state + &requests.unwrap_or_default())
     };

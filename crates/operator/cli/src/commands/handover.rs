@@ -12,7 +12,7 @@ use inspect::api::encoded;
 use process::output::harmless;
 
 use super::{Api, Error, done, now};
-use crate::cli::standfast::Handover;
+use crate::arguments::standfast::Handover;
 
 /// A handover waits for the successor for up to one interval, which is 40.95 s at most in VRRPv3.
 const TIMEOUT: Duration = Duration::from_secs(60);

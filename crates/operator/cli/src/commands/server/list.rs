@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::nodes::Nodes;
 use super::{Finished, ipvs, suggestion};
-use crate::client::{now, pretty};
+use crate::commands::{now, pretty};
 
 const TITLES: [&str; 6] = ["SERVER", "NODE", "ADDRESS", "STATE", "WEIGHT", "CONNECTIONS"];
 

@@ -17,7 +17,7 @@ use sorting::Arrange as _;
 
 use super::Subject;
 use super::report::Report;
-use crate::cli::standfast::{CaseLine, Client};
+use crate::arguments::standfast::{CaseLine, Client};
 
 /// The results of a file.
 #[derive(Debug, Serialize)]

@@ -20,7 +20,7 @@ use inspect::{services, terminal};
 use proxy_admin::trial::DryRun;
 
 use self::report::Report;
-use crate::cli::standfast::{Client, TryOptions};
+use crate::arguments::standfast::{Client, TryOptions};
 
 /// Exit status: a result differs from the expected one.
 const DIFFERS: u8 = 1;

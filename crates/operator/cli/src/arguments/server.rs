@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use inspect::api::{Daemon, duration};
 
-use crate::client::weight;
+use crate::commands::weight;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServerAction {

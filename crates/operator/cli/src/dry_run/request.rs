@@ -9,7 +9,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use proxy_admin::trial::{DryRunRequest, client_hello};
 use sample::inputs::Tls;
 
-use crate::cli::standfast::Client;
+use crate::arguments::standfast::Client;
 
 /// Default addresses of the client and of a `bind` line without one: documentation addresses.
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));

@@ -8,7 +8,7 @@ use control::server_commands::{Command, GroupServers, NodeServers, Outcome, Verb
 use inspect::api::{Api, Error, SOCKET, encoded};
 use overrides::standalone;
 
-use crate::cli::server::Scope;
+use crate::arguments::server::Scope;
 
 /// The timeout for a command. The daemon's timeouts for roles and other nodes are shorter.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,12 +3,12 @@
 //! | task | module |
 //! |---|---|
 //! | computing rates and percentiles from two samples | `figures` |
-//! | rendering | `picture` |
+//! | rendering | `view` |
 //! | terminal control | `screen` |
 
 mod figures;
-mod picture;
 mod screen;
+mod view;
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{TryRecvError, sync_channel};
@@ -20,8 +20,8 @@ use control::daemon::Status;
 use control::overview::{Node, Nodes, Problem, Weight};
 
 use self::figures::{Figures, Sample};
-use self::picture::View;
 use self::screen::{Key, Screen};
+use self::view::View;
 use super::{Api, Error, pretty, proxies};
 
 /// The interval between two samples.

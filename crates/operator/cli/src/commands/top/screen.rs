@@ -9,7 +9,7 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
-use super::picture::Line;
+use super::view::Line;
 
 const KEYS: Token = Token(1);
 const SIGNALS: Token = Token(2);
