@@ -27,7 +27,7 @@ use sorting::Arrange as _;
 pub(crate) use self::events::events;
 pub(crate) use self::handover::handover;
 pub(crate) use self::recent::recent;
-pub(crate) use self::server::{run as server, weight};
+pub(crate) use self::server::run as server;
 pub(crate) use self::tail::{TailFormat, tail};
 pub(crate) use self::top::{TopFormat, top};
 pub(crate) use self::upgrade::upgrade;

@@ -1,4 +1,20 @@
 //! The command lines of `standfast`, `keepalived` and `genhash`.
+//!
+//! A module imports only the modules above it in this table.
+//!
+//! | module | job |
+//! |---|---|
+//! | `timeline` | `standfast timeline` and `standfast replay`, from the journals |
+//! | `arguments` | the clap definitions of all commands and options |
+//! | `commands` | the commands that use the API of a running daemon |
+//! | `check` | `standfast check` and `keepalived -t` |
+//! | `doctor` | `standfast doctor` |
+//! | `dry_run` | `standfast try` |
+//! | `keywords` | `standfast keywords` |
+//! | `lab_commands` | `standfast demo` and `standfast lab` |
+//! | `log_lines` | `standfast explain` for log lines and termination states |
+//! | `pages` | man pages and shell completions |
+//! | `plan` | `standfast plan` |
 #![forbid(unsafe_code)]
 
 mod arguments;

@@ -5,8 +5,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use inspect::api::{Daemon, duration};
 
-use crate::commands::weight;
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServerAction {
     /// Show the servers of every node: state, weight, connections, overrides
@@ -115,6 +113,15 @@ impl Weight {
     }
 }
 
+/// Parses a weight; `default` is the configured one.
+fn weight(text: &str) -> Result<Option<u32>, String> {
+    match text.parse::<i32>() {
+        _ if text == "default" => Ok(None),
+        Ok(number) => u32::try_from(number).map(Some).map_err(|_| "the minimum is 0".to_owned()),
+        Err(_) => Err(format!("expected a number from 0 to {} or `default`", i32::MAX)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -142,6 +149,15 @@ mod tests {
                 (real_server, Some(5)),
                 "{line}"
             );
+        }
+    }
+
+    #[test]
+    fn weights_are_parsed() {
+        assert_eq!(weight("0"), Ok(Some(0)));
+        assert_eq!(weight("default"), Ok(None));
+        for wrong in ["-1", "x", "", "2147483648"] {
+            assert!(weight(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -165,15 +165,6 @@ fn suggest(name: &str, known: &BTreeSet<String>) -> String {
     }
 }
 
-/// Parses a weight; `default` is the configured one.
-pub(crate) fn weight(text: &str) -> Result<Option<u32>, String> {
-    match text.parse::<i32>() {
-        _ if text == "default" => Ok(None),
-        Ok(number) => u32::try_from(number).map(Some).map_err(|_| "the minimum is 0".to_owned()),
-        Err(_) => Err(format!("expected a number from 0 to {} or `default`", i32::MAX)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use control::Timestamp;
@@ -224,15 +215,6 @@ mod tests {
             ("mail/relay", "\navailable: app/db, app/web1, shop/web1"),
         ] {
             assert_eq!(suggest(name, &known), expected);
-        }
-    }
-
-    #[test]
-    fn weights_are_parsed() {
-        assert_eq!(weight("0"), Ok(Some(0)));
-        assert_eq!(weight("default"), Ok(None));
-        for wrong in ["-1", "x", "", "2147483648"] {
-            assert!(weight(wrong).is_err(), "{wrong}");
         }
     }
 }
