@@ -27,8 +27,8 @@ use http::Head;
 use keepalived_conf::api_settings::{Token, TokenKind};
 
 use crate::node_tls::Access;
+use crate::request::scope::Scope;
 use crate::request::{Problem, Request};
-use crate::scope::Scope;
 
 /// Decodes the digits of Basic credentials, without their padding.
 const BASE64: GeneralPurpose =

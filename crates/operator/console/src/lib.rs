@@ -18,35 +18,22 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod api;
 mod daemon;
-mod dns_problems;
-mod drain_relay;
 mod drift;
-mod events;
-mod handover;
-mod health;
+mod group;
 mod history;
-mod metrics;
 mod neighbours;
 mod node_client;
 mod node_tls;
 mod nodes;
 mod overview;
 mod page;
-mod peers;
 pub mod problems;
-mod published;
-mod recent;
-mod replica;
 mod request;
-mod requests;
 mod role;
-mod routes;
-mod scope;
-mod server;
-mod servers;
 mod settings;
-mod slots;
+mod state;
 mod traffic;
 mod transport;
 

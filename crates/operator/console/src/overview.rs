@@ -1,5 +1,8 @@
 //! Collects the data for the status page (this node, the other nodes, traffic) and serves its static files.
 
+mod published;
+pub(crate) mod recent;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -15,13 +18,13 @@ use sorting::Arrange as _;
 
 use crate::daemon::BALANCER;
 use crate::neighbours::Neighbours;
+use crate::overview::published::Published;
 use crate::page::html::put;
 use crate::page::{PageParams, Sample, View};
-use crate::published::Published;
 use crate::request::{Problem, Request, Response};
 use crate::role::Console;
 use crate::traffic::Meter;
-use crate::{drift, nodes, problems, published, traffic};
+use crate::{drift, nodes, problems, traffic};
 
 /// The minimum interval between two traffic samples, in seconds.
 const SAMPLE_INTERVAL: f64 = 0.9;
@@ -209,7 +212,7 @@ pub(crate) async fn page(
     let past = console.journal.entries(&console.link).await;
     let ipvs_overrides = ipvs_overrides(console, &cached.status).await;
     let window = span.as_ref().and_then(|span| span.parse().ok());
-    let recent = crate::recent::for_page(console, window, may_change, &nodes.nodes).await;
+    let recent = recent::for_page(console, window, may_change, &nodes.nodes).await;
     let now = now();
     console.overview.record_traffic(&nodes, now);
     let mut samples = console.overview.samples.borrow_mut();

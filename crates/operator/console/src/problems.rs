@@ -1,5 +1,7 @@
 //! All problems of a node, with causes and remedies, worst first.
 
+mod dns;
+
 use control::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
 use control::daemon::{RoleState, Status};
 use control::drift::ChangedFiles;
@@ -413,7 +415,7 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Degraded, PROXY, "the last reload of the proxy was refused")
         });
     }
-    found.extend(crate::dns_problems::of(proxy));
+    found.extend(dns::of(proxy));
     found.extend(proxy.peers.iter().filter_map(|link| peer_link(link, now)));
     let is_full = proxy.maxconn.is_some_and(|most| proxy.connections >= most);
     if is_full {

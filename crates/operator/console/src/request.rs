@@ -1,5 +1,7 @@
 //! The request and response types of the routes.
 
+pub(crate) mod scope;
+
 use std::borrow::Cow;
 use std::rc::Rc;
 
@@ -7,7 +9,7 @@ use http::Head;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::scope::Scope;
+use crate::request::scope::Scope;
 
 /// The media type of most responses.
 pub(crate) const JSON: &str = "application/json";

@@ -20,13 +20,15 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::api::server;
+use crate::api::server::Connections;
 use crate::daemon::Link;
+use crate::group::peers::Peers;
+use crate::group::replica::Replica;
+use crate::group::{peers, replica};
 use crate::history::JournalCache;
 use crate::neighbours::QuerySettings;
 use crate::overview::Overview;
-use crate::peers::{self, Peers};
-use crate::replica::{self, Replica};
-use crate::server::{self, Connections};
 use crate::settings;
 use crate::transport::ClientTls;
 

@@ -12,12 +12,13 @@ use sorting::Arrange as _;
 use tokio::task::spawn_local;
 
 use crate::access::{Client, Right};
+use crate::group::{replica, servers};
+use crate::history;
 use crate::node_client::{Call, CallError, QuerySettings};
 use crate::nodes::CLOCK_TOLERANCE;
 use crate::page::html::Encoded;
 use crate::request::{Problem, Request};
 use crate::role::Console;
-use crate::{history, replica, servers};
 
 /// Time for a proxy to respond.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -21,8 +21,8 @@ use overrides::set::describe;
 use serde::{Deserialize, Serialize};
 
 use crate::daemon::BALANCER;
-use crate::peers::{self, Exchange};
-use crate::replica;
+use crate::group::peers::Exchange;
+use crate::group::{peers, replica};
 use crate::request::{Problem, Request, Response};
 use crate::role::Console;
 

@@ -12,10 +12,11 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::access::Client;
-use crate::events::{self, FollowerSlot};
+use crate::api::events;
+use crate::api::events::FollowerSlot;
+use crate::api::server::Connection;
 use crate::request::{Problem, Request};
 use crate::role::Console;
-use crate::server::Connection;
 
 /// Batches queued between the proxies and a client. A slower client misses requests, which the proxy counts.
 const QUEUE_LENGTH: usize = 4;

@@ -54,7 +54,7 @@ async fn overrides(console: &Console) -> Option<Vec<String>> {
     if console.node_client.borrow().nodes.is_empty() {
         return None;
     }
-    let state = timeout(FILES_TIMEOUT, crate::replica::state(console)).await.ok()?.ok()?;
+    let state = timeout(FILES_TIMEOUT, crate::group::replica::state(console)).await.ok()?.ok()?;
     Some(state.set.commands(overrides::now()).into_iter().collect())
 }
 

@@ -15,14 +15,14 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::access::{self, Client, Right};
+use crate::api::routes::Outcome;
+use crate::api::{events, routes, tail};
 use crate::node_client::MAX_MESSAGE;
 use crate::node_tls::Access;
 use crate::request::{Problem, Request, Response};
 use crate::role::Console;
-use crate::routes::{self, Outcome};
-use crate::slots::Slots;
+use crate::state::slots::Slots;
 use crate::transport::{self, Opened, Stream};
-use crate::{events, requests};
 
 /// Time for a request to arrive, from its first byte.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -318,7 +318,7 @@ impl Connection {
                     break;
                 }
                 Outcome::Tail(tail) => {
-                    let stream = requests::stream(self, console, *tail);
+                    let stream = tail::stream(self, console, *tail);
                     slot.while_allowed(is_allowed, stream).await?;
                     break;
                 }

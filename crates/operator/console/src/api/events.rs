@@ -19,10 +19,10 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::interval;
 
 use crate::access::Client;
+use crate::api::server::{Connection, WRITE_TIMEOUT};
 use crate::daemon::ROLES;
 use crate::request::Problem;
 use crate::role::Console;
-use crate::server::{Connection, WRITE_TIMEOUT};
 
 /// Maximum number of event stream clients on the unix socket, and as many over TCP. Each has a thread in every role.
 const MAX_FOLLOWERS: usize = 12;

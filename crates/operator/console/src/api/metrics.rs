@@ -499,7 +499,7 @@ mod tests {
         let samples = text.lines().filter(|line| !line.starts_with('#'));
         let names: BTreeSet<&str> =
             samples.map(|line| line.split(['{', ' ']).next().unwrap()).collect();
-        let page = include_str!("../../../../docs/api.md");
+        let page = include_str!("../../../../../docs/api.md");
         let documented: BTreeSet<&str> =
             page.split('`').skip(1).step_by(2).filter(|it| it.starts_with("standfast_")).collect();
         assert_eq!(names, documented);

@@ -15,14 +15,15 @@ use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 
 use crate::access::{self, Client, Right};
+use crate::api::events::{Filter, Follower};
+use crate::api::tail::Tail;
+use crate::api::{handover, health, metrics, tail};
 use crate::daemon::{BALANCER, ROLES, unexpected};
-use crate::events::{Filter, Follower};
+use crate::group::{drain_relay, peers, servers};
+use crate::overview::recent;
 use crate::request::{JSON, Problem, Request, Response};
-use crate::requests::Tail;
 use crate::role::Console;
-use crate::{
-    drain_relay, handover, health, history, metrics, overview, peers, recent, requests, servers,
-};
+use crate::{history, overview};
 
 /// The handler of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +102,7 @@ const ROUTES: &[Route] = &[
 ];
 
 /// The OpenAPI description.
-const DESCRIPTION: &str = include_str!("../../../../docs/openapi.json");
+const DESCRIPTION: &str = include_str!("../../../../../docs/openapi.json");
 
 impl Route {
     /// If the path matches this route, its `{name}` segment, if any.
@@ -247,7 +248,7 @@ async fn dispatch(
             return Follower::new(console, client, filter, after.as_deref()).map(Outcome::Follow);
         }
         Endpoint::Requests => {
-            let choice = requests::choice(request)?;
+            let choice = tail::choice(request)?;
             let tokens = console.tokens.borrow().clone();
             if choice.tells_secrets()
                 && access::right(client, &request.head, &tokens)? < Right::Change

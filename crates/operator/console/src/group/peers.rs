@@ -27,10 +27,10 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::daemon::FAILOVER;
+use crate::group::servers::Query;
+use crate::group::{drain_relay, replica, servers};
 use crate::node_client::{Call, CallError, RESPONSE_TIMEOUT};
 use crate::role::Console;
-use crate::servers::{self, Query};
-use crate::{drain_relay, replica};
 
 const PATH: &str = "/v1/group/exchange";
 /// The interval between exchanges while nothing changes.

@@ -1,0 +1,3 @@
+//! The state that all connections and tasks share.
+
+pub(crate) mod slots;
