@@ -1,5 +1,4 @@
-//! The command lines: `standfast COMMAND` and, under the names `keepalived` and `haproxy`, the
-//! options of those programs.
+//! The clap definitions of `standfast COMMAND` and its options.
 
 pub(crate) mod live;
 pub(crate) mod offline;

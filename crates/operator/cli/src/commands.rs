@@ -105,8 +105,8 @@ pub(crate) fn check(api: &Api, health_only: bool) -> (String, u8) {
     (format!("CRITICAL: {}\n", found.join("; ")), 2)
 }
 
-/// Whether a problem is critical although `/v1/health` leaves it out. That check drives restarts and load balancers, which
-/// would take every node out for a fault that all nodes share.
+/// Whether a problem is critical although `/v1/health` leaves it out. That check drives restarts and load balancers,
+/// which would take every node out for a fault that all nodes share.
 fn needs_operator(problem: &Problem) -> bool {
     match problem.kind {
         Some(Kind::FailingRequests | Kind::Unfit) => true,

@@ -52,7 +52,8 @@ impl Explained {
     }
 }
 
-/// Explains a log line, or an HTTP termination state such as `sC--`. `None`: it is neither, or may be a name, as `PROD` is.
+/// Explains a log line, or an HTTP termination state such as `sC--`. `None`: it is neither, or may be a name such as
+/// `PROD`.
 pub(crate) fn explain(text: &str) -> Option<Explained> {
     line::explain(text)
         .or_else(|| termination_state(text).filter(|_| text.len() == 4 && text.contains('-')))

@@ -16,7 +16,8 @@ use sorting::Arrange as _;
 use tokio::sync::Mutex;
 
 use crate::daemon::{Link, unexpected};
-use crate::neighbours::{Neighbours, QuerySettings};
+use crate::neighbours::Neighbours;
+use crate::node_client::QuerySettings;
 use crate::request::{Problem, Request};
 
 /// How long the page's history is cached. Newer events come from the status of the roles.

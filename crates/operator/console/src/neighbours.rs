@@ -18,8 +18,7 @@ use sorting::Arrange as _;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub(crate) use crate::node_client::QuerySettings;
-use crate::node_client::{Call, CallError, RESPONSE_TIMEOUT};
+use crate::node_client::{Call, CallError, QuerySettings, RESPONSE_TIMEOUT};
 
 /// How long a node's summary is cached.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,7 +101,7 @@ impl Neighbours {
         without_duplicates(nodes, status)
     }
 
-    /// Makes the next call of [`Self::nodes`] wait for new responses. `with_silent`: also from nodes that did not respond.
+    /// Makes the next call of [`Self::nodes`] wait for new responses. `with_silent`: also from unreachable nodes.
     pub(crate) fn expire(&self, with_silent: bool) {
         for known in self.0.borrow_mut().values_mut().filter(|it| with_silent || it.error.is_none())
         {
@@ -185,7 +184,7 @@ impl Neighbours {
                 known.is_too_old = matches!(response, Err(CallError::TooOld));
                 match response {
                     Ok(mut node) => {
-                        crate::nodes::align_clock(&mut node, crate::overview::now());
+                        crate::nodes::align_clock(&mut node, Timestamp::now());
                         (known.node, known.error) = (Some(node), None);
                     }
                     Err(error) => known.error = Some(error.to_string()),

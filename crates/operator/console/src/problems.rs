@@ -1,6 +1,7 @@
 //! All problems of a node, with causes and remedies, worst first.
 
 mod dns;
+mod group;
 
 use control::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
 use control::daemon::{RoleState, Status};
@@ -13,7 +14,8 @@ use control::{Timestamp, journal, termination};
 use diagnose::attention;
 use sorting::Arrange as _;
 
-use crate::page::html::plain;
+pub(crate) use self::group::of_group;
+use crate::server_name::plain;
 
 /// Number of servers that a problem names.
 const MAX_NAMES: usize = 3;

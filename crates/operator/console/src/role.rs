@@ -1,6 +1,6 @@
 //! The role's main loop, listening sockets and shutdown.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fs::File;
 use std::io;
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::supervisor::{Address, FromRole};
-use keepalived_conf::api_settings::{ApiSettings, Token};
+use keepalived_conf::api_settings::ApiSettings;
 use role::{Frame, Inherited, RoleCommand};
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -21,47 +21,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::server;
-use crate::api::server::Connections;
 use crate::daemon::Link;
-use crate::group::peers::Peers;
-use crate::group::replica::Replica;
 use crate::group::{peers, replica};
 use crate::history::JournalCache;
-use crate::neighbours::QuerySettings;
-use crate::overview::Overview;
 use crate::settings;
-use crate::transport::ClientTls;
+use crate::state::{Connections, Console, Overview, Peers, Replica};
 
 /// The process exits after this time without a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-
-/// The state that all connections and tasks share.
-pub(crate) struct Console {
-    pub(crate) link: Link,
-    pub(crate) tokens: RefCell<Vec<Token>>,
-    /// Wakes streaming connections when a reload has replaced the tokens.
-    pub(crate) new_tokens: Notify,
-    /// Whether TCP clients must use TLS.
-    pub(crate) tls: RefCell<ClientTls>,
-    /// How other nodes are queried.
-    pub(crate) node_client: RefCell<QuerySettings>,
-    /// The data of the status page that the daemon's status lacks.
-    pub(crate) overview: Overview,
-    /// This node's overrides.
-    pub(crate) replica: Replica,
-    /// The nodes with which overrides are exchanged.
-    pub(crate) peers: Peers,
-    /// Held while a server command is checked and stored.
-    pub(crate) commands: Mutex<()>,
-    /// The latest journal entries.
-    pub(crate) journal: JournalCache,
-    /// The daemon's user, who has the same rights as root.
-    pub(crate) owner: u32,
-    /// The open connections.
-    pub(crate) connections: Connections,
-    /// Numbers of clients that follow events: on the unix socket, and over TCP.
-    pub(crate) followers: [Rc<Cell<usize>>; 2],
-}
 
 /// Runs the role until it is idle or receives a stop command.
 pub fn run(inherited: Inherited) -> io::Result<()> {

@@ -6,7 +6,8 @@ use control::overview::{Problem, Weight};
 use control::proxy::{Backend, Failures, ProxyStatus, Server};
 use diagnose::text::{sentence, wrap, write_remedy};
 
-/// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port). `None`: no proxy has it.
+/// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port).
+/// `None`: no proxy has it.
 pub(super) fn explain(
     proxies: &[ProxyStatus],
     name: &str,

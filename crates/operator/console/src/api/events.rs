@@ -19,10 +19,10 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::interval;
 
 use crate::access::Client;
-use crate::api::server::{Connection, WRITE_TIMEOUT};
+use crate::api::connection::{Connection, WRITE_TIMEOUT};
 use crate::daemon::ROLES;
 use crate::request::Problem;
-use crate::role::Console;
+use crate::state::Console;
 
 /// Maximum number of event stream clients on the unix socket, and as many over TCP. Each has a thread in every role.
 const MAX_FOLLOWERS: usize = 12;
@@ -113,7 +113,7 @@ impl Follower {
 type Batch = (usize, Vec<Record>);
 
 /// Writes events until the client disconnects.
-pub(crate) async fn stream(
+pub(super) async fn stream(
     client: &mut Connection,
     console: &Rc<Console>,
     follower: Follower,
@@ -151,7 +151,7 @@ pub(crate) async fn stream(
 }
 
 /// Writes the head of a stream of events.
-pub(crate) async fn write_stream_head(client: &mut Connection) -> io::Result<()> {
+pub(super) async fn write_stream_head(client: &mut Connection) -> io::Result<()> {
     let mut head = Head::response(200, b"OK", Version::Http11);
     head.add(b"content-type", b"text/event-stream");
     head.add(b"cache-control", b"no-store");
@@ -160,7 +160,7 @@ pub(crate) async fn write_stream_head(client: &mut Connection) -> io::Result<()>
 }
 
 /// Writes events until there are no more, the client disconnects, or a write takes longer than `write_timeout`.
-pub(crate) async fn relay<T>(
+pub(super) async fn relay<T>(
     client: &mut Connection,
     mut events: Receiver<T>,
     write_timeout: Duration,

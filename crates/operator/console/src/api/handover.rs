@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::daemon::{FAILOVER, unexpected};
 use crate::overview;
 use crate::request::{Problem, Request, Response};
-use crate::role::Console;
+use crate::state::Console;
 
 /// The body of the response.
 #[derive(Serialize)]

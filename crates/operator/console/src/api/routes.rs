@@ -17,12 +17,12 @@ use sorting::Arrange as _;
 use crate::access::{self, Client, Right};
 use crate::api::events::{Filter, Follower};
 use crate::api::tail::Tail;
-use crate::api::{handover, health, metrics, tail};
+use crate::api::{handover, health, metrics, status_page, tail};
 use crate::daemon::{BALANCER, ROLES, unexpected};
 use crate::group::{drain_relay, peers, servers};
 use crate::overview::recent;
 use crate::request::{JSON, Problem, Request, Response};
-use crate::role::Console;
+use crate::state::Console;
 use crate::{history, overview};
 
 /// The handler of a path.
@@ -134,7 +134,7 @@ pub(crate) async fn handle(console: &Rc<Console>, client: Client, request: &Requ
     dispatch(console, client, request).await.unwrap_or_else(|problem| {
         let is_page = request.head.path() == b"/";
         Outcome::Response(if is_page {
-            overview::refusal(request, problem)
+            status_page::refusal(request, problem)
         } else {
             problem.into()
         })
@@ -359,9 +359,9 @@ async fn dispatch(
         Endpoint::Page => {
             let tokens = console.tokens.borrow().clone();
             let may_change = access::right(client, &request.head, &tokens)? >= Right::Change;
-            overview::page(console, request, may_change).await?
+            status_page::page(console, request, may_change).await?
         }
-        Endpoint::PageFile => overview::file(name)?,
+        Endpoint::PageFile => status_page::file(name)?,
     };
     Ok(Outcome::Response(response))
 }

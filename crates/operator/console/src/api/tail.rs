@@ -12,11 +12,11 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::access::Client;
+use crate::api::connection::Connection;
 use crate::api::events;
 use crate::api::events::FollowerSlot;
-use crate::api::server::Connection;
 use crate::request::{Problem, Request};
-use crate::role::Console;
+use crate::state::Console;
 
 /// Batches queued between the proxies and a client. A slower client misses requests, which the proxy counts.
 const QUEUE_LENGTH: usize = 4;
@@ -115,7 +115,7 @@ async fn connect(
 }
 
 /// Writes requests until the client disconnects.
-pub(crate) async fn stream(
+pub(super) async fn stream(
     client: &mut Connection,
     console: &Rc<Console>,
     tail: Tail,

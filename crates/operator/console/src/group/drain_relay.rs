@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::daemon::{FAILOVER, unexpected};
 use crate::node_client::{Call, CallError};
 use crate::request::Problem;
-use crate::role::Console;
+use crate::state::Console;
 
 const PATH: &str = "/v1/group/forward";
 /// The pause before the next attempt to reach the failover role. It doubles up to the second value.

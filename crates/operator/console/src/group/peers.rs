@@ -6,11 +6,10 @@
 //! ```
 //!
 //! One task for each node repeats this until both have the same fingerprint: after a change, a start or a reload,
-//! after each event of VRRP (a link has come up, a partition has healed), and every [`IDLE_INTERVAL`]. VRRP never waits for it.
+//! after each event of VRRP (a link has come up, a partition has healed), and every [`IDLE_INTERVAL`]. VRRP never
+//! waits for it.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher as _, RandomState};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,15 +21,14 @@ use overrides::node::{Change, State};
 use overrides::set::Shared;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use crate::daemon::FAILOVER;
-use crate::group::servers::Query;
-use crate::group::{drain_relay, replica, servers};
+use crate::group::local_servers::Query;
+use crate::group::{drain_relay, local_servers, replica};
 use crate::node_client::{Call, CallError, RESPONSE_TIMEOUT};
-use crate::role::Console;
+use crate::state::{Console, Peer};
 
 const PATH: &str = "/v1/group/exchange";
 /// The interval between exchanges while nothing changes.
@@ -39,25 +37,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The shortest interval between two exchanges of a task.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The other nodes.
-pub(crate) struct Peers {
-    /// Identifies this process: a node may be listed with several addresses.
-    id: String,
-    known: RefCell<BTreeMap<IpAddr, Peer>>,
-    /// Wakes the tasks. `true`: they exchange even if the last fingerprint of their node equals ours.
-    wake: watch::Sender<bool>,
-    tasks: RefCell<Vec<JoinHandle<()>>>,
-}
-
-/// The result of the last exchange with an address.
-#[derive(Clone, Default)]
-struct Peer {
-    id: Option<String>,
-    name: Option<String>,
-    fingerprint: Option<String>,
-    is_unreachable: bool,
-}
 
 /// The request of an exchange.
 #[derive(Serialize, Deserialize)]
@@ -98,44 +77,6 @@ pub(crate) struct Exchange {
     pub(crate) timeout: Duration,
     /// The timeout for a node that was unreachable the last time.
     pub(crate) timeout_if_down: Duration,
-}
-
-impl Default for Peers {
-    fn default() -> Self {
-        Self {
-            id: format!("{:016x}", RandomState::new().hash_one(std::process::id())),
-            known: RefCell::default(),
-            wake: watch::Sender::new(false),
-            tasks: RefCell::default(),
-        }
-    }
-}
-
-impl Peers {
-    /// Whether this node exchanges overrides with others.
-    pub(crate) fn is_group(&self) -> bool {
-        !self.tasks.borrow().is_empty()
-    }
-
-    /// Wakes the tasks after the records of this node have changed.
-    pub(crate) fn sync_soon(&self) {
-        self.wake.send_replace(false);
-    }
-
-    /// Identifies this process.
-    pub(crate) fn id(&self) -> &str {
-        &self.id
-    }
-
-    /// The id and the name that the node at this address last reported.
-    pub(crate) fn identity(&self, address: IpAddr) -> (Option<String>, Option<String>) {
-        let Peer { id, name, .. } = self.peer(address);
-        (id, name)
-    }
-
-    fn peer(&self, address: IpAddr) -> Peer {
-        self.known.borrow().get(&address).cloned().unwrap_or_default()
-    }
 }
 
 /// Starts the tasks for the nodes of the current configuration.
@@ -226,7 +167,7 @@ pub(crate) fn exchange_with_all(
             nodes.extend(task.await);
         }
         nodes.arrange_by_key(|node| node.missed.is_some());
-        let mut ids = BTreeSet::from([console.peers.id.clone()]);
+        let mut ids = BTreeSet::from([console.peers.id().to_owned()]);
         let id = |node: &NodeServers| console.peers.peer(node.address?).id;
         nodes.retain(|node| id(node).is_none_or(|id| ids.insert(id)));
         nodes.arrange_by_key(|node| node.address);
@@ -314,14 +255,14 @@ pub(crate) async fn respond(
         },
     };
     let servers = match query {
-        Some(query) => Some(servers::of_this_node(console, state.as_deref(), &query).await),
+        Some(query) => Some(local_servers::of_this_node(console, state.as_deref(), &query).await),
         None => None,
     };
     let now = overrides::now();
     let is_wanted = |state: &&State| fingerprint.is_some() && !is_same(state);
     ExchangeResponse {
-        id: console.peers.id.clone(),
-        name: servers::name(state.as_deref()),
+        id: console.peers.id().to_owned(),
+        name: local_servers::name(state.as_deref()),
         now,
         fingerprint: state.as_ref().map(|it| it.set.fingerprint()),
         shared: state.as_deref().filter(is_wanted).map(|it| it.set.share(now)),

@@ -1,7 +1,6 @@
 //! This node's copy of the overrides. Changes go through a privileged process, which delivers them to the proxies. The
 //! console delivers them to the balancer.
 
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,11 +10,10 @@ use control::server_commands::{Missed, Reason};
 use control::supervisor::SupervisorRequest;
 use overrides::node::{Change, State};
 use overrides::service::{Failure, Response};
-use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::daemon::BALANCER;
-use crate::role::Console;
+use crate::state::Console;
 
 /// How long the state is used without reading the store, which SNMP and the balancer also write.
 const MAX_AGE: Duration = Duration::from_secs(5);
@@ -28,21 +26,6 @@ const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(8)
 /// While there are overrides, the store is read and delivered this often. That repairs a lost store and a clock step.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// The console's cache of the override store.
-#[derive(Default)]
-pub(crate) struct Replica {
-    /// The connection to the privileged process. The lock orders all changes.
-    process: Mutex<Option<Connection>>,
-    /// The last state, and when it was read.
-    state: RefCell<Option<(Instant, Rc<State>)>>,
-    /// When the last request to the process ended, while the process is running.
-    used: Cell<Option<Instant>>,
-    /// Why the stored overrides are not in effect everywhere on this node.
-    undelivered: RefCell<Option<Missed>>,
-    /// Wakes [`maintain`].
-    changed: Notify,
-}
-
 /// The result of a change.
 pub(crate) struct Applied {
     pub(crate) state: Rc<State>,
@@ -50,31 +33,6 @@ pub(crate) struct Applied {
     pub(crate) notes: String,
     /// Why it is not in effect everywhere on this node.
     pub(crate) undelivered: Option<Missed>,
-}
-
-impl Replica {
-    /// The last state that was read.
-    pub(crate) fn known(&self) -> Option<Rc<State>> {
-        self.state.borrow().as_ref().map(|(_, state)| Rc::clone(state))
-    }
-
-    pub(crate) fn undelivered(&self) -> Option<Missed> {
-        self.undelivered.borrow().clone()
-    }
-
-    /// Whether the console must keep running, for a delivery or for the journal entry of an expiry.
-    pub(crate) fn has_pending_work(&self) -> bool {
-        self.undelivered.borrow().is_some() || self.next_expiry().is_some()
-    }
-
-    fn next_expiry(&self) -> Option<Instant> {
-        let state = self.state.borrow();
-        let (read, state) = state.as_ref()?;
-        let (now, age) = (overrides::now().micros, read.elapsed().as_micros() as u64);
-        let expiries = state.set.records().filter_map(|it| it.until);
-        let next = expiries.map(|it| it.micros).filter(|it| *it > now.saturating_sub(age)).min()?;
-        Instant::now().checked_add(Duration::from_micros(next.saturating_sub(now)))
-    }
 }
 
 /// The state of the store, at most [`MAX_AGE`] old.

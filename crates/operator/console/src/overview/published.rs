@@ -1,6 +1,5 @@
 //! Collects what this node publishes for the comparison with others, and its files that were changed but not reloaded.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,32 +11,19 @@ use control::drift::{
     ChangedFiles, CompareFiles, Digest, DigestOptions, Digests, Item, ProxyDigests, ProxyState,
     Serving,
 };
-use control::link::Connection;
 use control::overview::Node;
 use control::proxy::{ProxyReply, ProxyRequest, ProxyStatus};
 use control::supervisor::SupervisorRequest;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::access::Right;
 use crate::problems;
-use crate::role::Console;
+use crate::state::Console;
 
 /// How long a client waits for the disk. Other nodes wait 2 s for the whole response.
 const FILES_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The state that is kept between two requests.
-#[derive(Default)]
-pub(crate) struct Published {
-    /// The latest digests of the proxies: their totals, and the keyed items.
-    digests: Mutex<(Vec<ProxyDigests>, Option<Digests>)>,
-    /// The process that compares files, and the configuration generation that it knows.
-    comparer: Arc<Mutex<Option<(u64, Connection)>>>,
-    /// Its last response.
-    changed: Rc<RefCell<ChangedFiles>>,
-}
 
 /// Adds to the summary of this node what the comparison needs.
 pub(crate) async fn complete(console: &Console, status: &Status, node: &mut Node) {
@@ -93,7 +79,7 @@ async fn digests(console: &Console, status: &Status) -> Option<Digests> {
     if !has_group || status.proxies.iter().any(|it| it.silent) {
         return None;
     }
-    // With the write token as the key, a reader cannot test guesses. The read token is the key only if there is no other.
+    // With the write token as the key, a reader cannot test guesses. The read token is only a fallback.
     let (key, without_passwords) = {
         let tokens = console.tokens.borrow();
         let of = |right| tokens.iter().find(|it| Right::from(it.kind) == right)?.secret.as_ref();

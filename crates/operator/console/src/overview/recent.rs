@@ -12,13 +12,13 @@ use sorting::Arrange as _;
 use tokio::task::spawn_local;
 
 use crate::access::{Client, Right};
-use crate::group::{replica, servers};
+use crate::group::{local_servers, replica};
 use crate::history;
 use crate::node_client::{Call, CallError, QuerySettings};
 use crate::nodes::CLOCK_TOLERANCE;
 use crate::page::html::Encoded;
 use crate::request::{Problem, Request};
-use crate::role::Console;
+use crate::state::Console;
 
 /// Time for a proxy to respond.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,8 +120,8 @@ async fn collect(
 async fn of_this_node(console: &Console, query: &Query, known: Option<&Node>) -> Report {
     let name = match (known.filter(|it| !it.name.is_empty()), console.replica.known()) {
         (Some(node), _) => node.name.clone(),
-        (None, Some(state)) => servers::name(Some(&state)),
-        (None, None) => servers::name(replica::state(console).await.ok().as_deref()),
+        (None, Some(state)) => local_servers::name(Some(&state)),
+        (None, None) => local_servers::name(replica::state(console).await.ok().as_deref()),
     };
     let request = ProxyRequest::Recent { query: query.clone() };
     let replies = console.link.query_proxies_within(&request, PROXY_TIMEOUT).await;

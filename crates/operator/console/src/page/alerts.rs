@@ -4,7 +4,8 @@ use control::overview::Weight;
 
 use super::View;
 use super::cards::Card;
-use super::html::{Id, Span, plain, put};
+use super::html::{Id, Span, put};
+use crate::server_name::plain;
 
 /// Number of problems that are shown by default.
 const SHOWN: usize = 12;

@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use control::Timestamp;
 use control::overview::{Node, Rates, Traffic};
 
-use super::html::{Rate, Short, Span, plain, put};
+use super::html::{Rate, Short, Span, put};
 use super::{PageParams, View};
+use crate::server_name::plain;
 use crate::traffic;
 
 /// The number of services that are listed.

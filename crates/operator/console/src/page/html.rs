@@ -71,17 +71,6 @@ impl Display for Encoded<'_> {
     }
 }
 
-/// A server's name in the usual notation: `198.51.100.1:80` for `[198.51.100.1]:tcp:80`.
-pub fn plain(name: &str) -> String {
-    if let Some((server, of)) = name.split_once(" of ") {
-        return format!("{} of {}", plain(server), plain(of));
-    }
-    let parts = name.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
-    let Some((address, rest)) = parts else { return name.to_owned() };
-    let port = rest.rsplit(':').next().unwrap_or(rest);
-    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
-}
-
 /// Seconds in readable form: `12 s`, `4 min`, `5 h 58 min`, `3 d 4 h`.
 pub(crate) struct Span(pub(crate) f64);
 
@@ -164,20 +153,6 @@ mod tests {
     fn names_fit_into_ids_and_urls() {
         assert_eq!(Id("FWM 3").to_string(), "FWM_3");
         assert_eq!(Encoded("[::1]:80/ä").to_string(), "%5B%3A%3A1%5D%3A80%2F%C3%A4");
-    }
-
-    #[test]
-    fn server_names_use_the_usual_notation() {
-        for (name, text) in [
-            ("[198.51.100.1]:tcp:80", "198.51.100.1:80"),
-            ("[2001:db8::1]:udp:53", "[2001:db8::1]:53"),
-            ("[farm]:tcp:80", "farm:80"),
-            ("FWM 3", "FWM 3"),
-            ("[10.0.0.2]:tcp:80 of FWM 3", "10.0.0.2:80 of FWM 3"),
-            ("web.example.com:80", "web.example.com:80"),
-        ] {
-            assert_eq!(plain(name), text);
-        }
     }
 
     #[test]

@@ -8,9 +8,10 @@ use control::proxy::ProxyStatus;
 use control::{Timestamp, proxy};
 use sorting::Arrange as _;
 
-use super::html::{Id, Short, Span, plain, put};
+use super::html::{Id, Short, Span, put};
 use super::{PageParams, View};
 use crate::problems;
+use crate::server_name::plain;
 
 /// With more services than this, the healthy ones are folded.
 const FOLD_THRESHOLD: usize = 24;

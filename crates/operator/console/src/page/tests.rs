@@ -8,7 +8,7 @@ use control::proxy::{Backend, ProxyStatus, Server};
 use control::snapshot::{Instance, Snapshot, State};
 
 use super::*;
-use crate::nodes;
+use crate::{problems, summary};
 
 const NOW: Timestamp = Timestamp::from_micros(1_000_000_000_000);
 
@@ -17,7 +17,7 @@ fn page(status: &Status, params: PageParams, may_change: bool) -> String {
 }
 
 fn page_after(status: &Status, past: &[Entry], params: PageParams, may_change: bool) -> String {
-    let here = nodes::here(status, past, NOW);
+    let here = summary::of_this_node(status, past, NOW);
     let nodes = Nodes { nodes: vec![here], problems: Vec::new() };
     page_of(status, &nodes, past, params, may_change)
 }
@@ -163,7 +163,7 @@ fn a_node_in_fault_has_one_card() {
     for instance in &mut status.failover.as_mut().unwrap().instances {
         instance.faults = vec!["interface eth0 is down".into()];
     }
-    let lb1 = Node { name: "lb1".into(), address, ..nodes::here(&status, &[], NOW) };
+    let lb1 = Node { name: "lb1".into(), address, ..summary::of_this_node(&status, &[], NOW) };
     let silence = |name: &str| Problem {
         kind: Some(Kind::SilentNode),
         subject: name.into(),
@@ -172,11 +172,11 @@ fn a_node_in_fault_has_one_card() {
     };
     let status = instances(["WEB", "DB"].map(str::to_owned), State::Master);
     let problems = vec![silence("WEB"), silence("DB")];
-    let lb2 = Node { problems, ..nodes::here(&status, &[], NOW) };
+    let lb2 = Node { problems, ..summary::of_this_node(&status, &[], NOW) };
     let mut lb1 = Node { listed: true, version: "1".into(), ..lb1 };
     lb1.problems.retain(|it| it.kind == Some(Kind::Fault));
     let nodes = vec![lb2, lb1];
-    let problems = nodes::together(&nodes, NOW);
+    let problems = problems::of_group(&nodes, NOW);
     let mut group = Nodes { nodes, problems };
     group.problems.retain(|it| it.kind == Some(Kind::UnreadyStandby));
     assert_eq!(group.problems.len(), 1);

@@ -4,9 +4,10 @@ use control::overview::Node;
 use control::snapshot::State;
 use control::{Record, Severity, Timestamp};
 
-use super::html::{Id, Span, plain, put};
+use super::html::{Id, Span, put};
 use super::{PageParams, View};
 use crate::nodes::Row;
+use crate::server_name::plain;
 
 /// Lengths of the timeline in seconds, and their labels.
 const SPANS: [(u64, &str); 5] =

@@ -82,14 +82,14 @@ fn healthy_host_passes_all_checks() {
 
 #[test]
 fn a_firewall_that_drops_adverts_comes_first() {
-    let place =
+    let location =
         RuleLocation { family: "inet", table: "filter".into(), chain: "input".into(), rule: None };
     let barrier = Barrier {
         instances: vec!["WEB".into()],
         interface: "eth0".into(),
         leaves: false,
         protocol: 112,
-        place,
+        place: location,
     };
     let host = HostSnapshot { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
     assert_eq!(names(&host, VRRP, None), ["firewall-drops-vrrp", "clock-not-kept"]);

@@ -28,7 +28,8 @@ pub(super) fn wait_drained(
     loop {
         let progress = match servers(api, virtual_server) {
             Ok(shown) => Progress::of(&shown, real_server, &mut followed),
-            // Only other nodes have this virtual server, or the balancer does not respond. The group's list shows which.
+            // Only other nodes have this virtual server, or the balancer does not respond. The group's list shows
+            // which.
             Err(Error::Refused(_)) => return Ok(()),
             Err(error) => return Err(error),
         };
