@@ -1,19 +1,35 @@
 //! The command lines of `standfast`, `keepalived` and `genhash`.
+//!
+//! A module imports only the modules above it in this table.
+//!
+//! | module | job |
+//! |---|---|
+//! | `timeline` | `standfast timeline` and `standfast replay`, from the journals |
+//! | `arguments` | the clap definitions of all commands and options |
+//! | `commands` | the commands that use the API of a running daemon |
+//! | `check` | `standfast check` and `keepalived -t` |
+//! | `doctor` | `standfast doctor` |
+//! | `dry_run` | `standfast try` |
+//! | `keywords` | `standfast keywords` |
+//! | `lab_commands` | `standfast demo` and `standfast lab` |
+//! | `log_lines` | `standfast explain` for log lines and termination states |
+//! | `pages` | man pages and shell completions |
+//! | `plan` | `standfast plan` |
 #![forbid(unsafe_code)]
 
+mod arguments;
 mod check;
-mod cli;
-mod client;
+mod commands;
 #[cfg(test)]
 mod docs;
 mod doctor;
+mod dry_run;
 mod keywords;
 mod lab_commands;
-mod logged;
+mod log_lines;
 mod pages;
 mod plan;
 mod timeline;
-mod trying;
 
 use clap::Parser as _;
 use diagnose::timeline::Choice;
@@ -22,7 +38,7 @@ use inspect::terminal::{self, Color};
 use process::output::print;
 use supervisor::options::Action;
 
-use crate::cli::standfast::{Cli, Command};
+use crate::arguments::standfast::{Cli, Command};
 pub use crate::lab_commands::{PLAN_WORD, print_plan};
 
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.
@@ -30,11 +46,11 @@ const SPLIT: u8 = 3;
 
 /// Runs Keepalived's command line, and returns the exit status.
 pub fn keepalived(program: &str, args: &[String]) -> u8 {
-    if let Some(place) = args.iter().position(|word| word == "-T" || word == "--genhash") {
-        if place > 0 {
-            eprintln!("{}: not the first option; ignoring the options before it", args[place]);
+    if let Some(index) = args.iter().position(|word| word == "-T" || word == "--genhash") {
+        if index > 0 {
+            eprintln!("{}: not the first option; ignoring the options before it", args[index]);
         }
-        return genhash(&args[place + 1..]);
+        return genhash(&args[index + 1..]);
     }
     match supervisor::options::parse(args) {
         Ok(Action::Run(options)) => supervisor::daemon::run(*options, inspect::plan::PLANNER),
@@ -64,7 +80,7 @@ pub fn standfast() -> u8 {
             return u8::from(error.use_stderr()) * 2;
         }
     };
-    let told = |result: Result<String, Error>| match result {
+    let print_result = |result: Result<String, Error>| match result {
         Ok(text) => print(&text),
         Err(error) => {
             terminal::complain(&error);
@@ -77,78 +93,86 @@ pub fn standfast() -> u8 {
         Command::Doctor(options) => doctor::run(&options),
         Command::Keywords { haproxy, word } => keywords::run(&word, haproxy),
         Command::Status { daemon, check: true, health, .. } => {
-            let (line, status) = client::check(&daemon.api(), health);
+            let (line, status) = commands::check(&daemon.api(), health);
             print(&line).max(status)
         }
-        Command::Status { daemon, json, .. } => match client::status(&daemon.api(), json) {
+        Command::Status { daemon, json, .. } => match commands::status(&daemon.api(), json) {
             Ok(overview) => match print(&overview.text) {
                 0 if overview.is_split => SPLIT,
                 printed => printed,
             },
-            Err(error) => told(Err(error)),
+            Err(error) => print_result(Err(error)),
         },
         Command::Explain { name, daemon, json } => {
-            let show = |it: logged::Explained| if json { it.json() } else { it.text() };
+            let show = |it: log_lines::Explained| if json { it.json() } else { it.text() };
             if let Some(text) = check::explained(&name) {
                 return print(&text);
             }
-            match logged::explain(&name) {
+            match log_lines::explain(&name) {
                 Some(explained) => print(&show(explained)),
-                None => told(client::explain(&daemon.api(), &name, json).or_else(|error| {
-                    match logged::explain_letters(&name) {
-                        Some(explained) => Ok(show(explained)),
-                        None => Err(logged::hint(&name).map_or(error, Error::Refused)),
-                    }
-                })),
+                None => {
+                    print_result(commands::explain(&daemon.api(), &name, json).or_else(|error| {
+                        match log_lines::explain_termination(&name) {
+                            Some(explained) => Ok(show(explained)),
+                            None => Err(log_lines::hint(&name).map_or(error, Error::Refused)),
+                        }
+                    }))
+                }
             }
         }
-        Command::Try(asked) => trying::run(asked),
-        Command::Handover(command) => told(client::handover(&command, &mut std::io::stdout())),
+        Command::Try(options) => dry_run::run(options),
+        Command::Handover(command) => {
+            print_result(commands::handover(&command, &mut std::io::stdout()))
+        }
         Command::Events { name, follow, daemon, json } => {
             let out = &mut std::io::stdout().lock();
-            let printed = client::events(&daemon.api(), name.as_deref(), follow, json, out);
-            told(printed.map(|()| String::new()))
+            let printed = commands::events(&daemon.api(), name.as_deref(), follow, json, out);
+            print_result(printed.map(|()| String::new()))
         }
         Command::Tail(options) => {
             let (json, colour) = (options.json, terminal::colour(options.color));
             let (api, out) = (options.daemon.api(), &mut std::io::stdout().lock());
-            let look = client::Look { json, colour };
-            told(match options.recent() {
-                Some(Ok(query)) => client::recent(&api, &query, options.local, look),
+            let format = commands::TailFormat { json, colour };
+            print_result(match options.recent() {
+                Some(Ok(query)) => commands::recent(&api, &query, options.local, format),
                 Some(Err(reason)) => Err(Error::Refused(reason)),
-                None => client::tail(&api, &options.choice(), look, out).map(|()| String::new()),
+                None => {
+                    commands::tail(&api, &options.choice(), format, out).map(|()| String::new())
+                }
             })
         }
         Command::Top(options) => {
-            let shown = client::Shown {
+            let format = commands::TopFormat {
                 json: options.json,
                 once: options.once,
                 colour: terminal::colour(options.color),
             };
-            told(client::top(&options.daemon.api(), shown))
+            print_result(commands::top(&options.daemon.api(), format))
         }
         Command::Plan(options) => plan::run(&options),
         Command::Apply(options) => apply::apply(&options),
         Command::Rollback { force, rollout } => apply::rollback(&rollout, force),
         Command::Timeline { journals, with, since, until, instance, all, json, daemon } => {
             let choice = Choice { since, until, name: instance, details: all };
-            // A daemon knows the other nodes too, and tells those who may not read the files.
-            let told = match json || !with.is_empty() || journals.are_named() {
+            // A daemon adds the other nodes, and also serves users who may not read the files.
+            let from_daemon = match json || !with.is_empty() || journals.are_named() {
                 true => None,
-                false => client::timeline(&daemon.api(), &choice).ok(),
+                false => commands::timeline(&daemon.api(), &choice).ok(),
             };
-            read(told.map_or_else(|| timeline::timeline(&journals, &with, &choice, json), Ok))
+            print_journal(
+                from_daemon.map_or_else(|| timeline::timeline(&journals, &with, &choice, json), Ok),
+            )
         }
         Command::Replay { journals, all } => match timeline::replay(&journals, all) {
             Ok(replayed) => print(&replayed.text).max(u8::from(!replayed.is_same)),
-            Err(error) => read(Err(error)),
+            Err(error) => print_journal(Err(error)),
         },
-        Command::Reload { dry_run, which } => {
+        Command::Reload { dry_run, selection } => {
             let presentation = terminal::Presentation::new(Color::Never, false);
-            told(inspect::reload::reload(which.target(), dry_run, presentation))
+            print_result(inspect::reload::reload(selection.target(), dry_run, presentation))
         }
-        Command::Upgrade { which } => told(client::upgrade(which.target())),
-        Command::Server { action } => client::server(action),
+        Command::Upgrade { selection } => print_result(commands::upgrade(selection.target())),
+        Command::Server { action } => commands::server(action),
         Command::Genhash { options } => genhash(&options),
         Command::Demo => lab_commands::demo(),
         Command::Lab { files, scenario, action } => {
@@ -158,8 +182,8 @@ pub fn standfast() -> u8 {
     }
 }
 
-/// Prints what was read from journals.
-fn read(result: Result<String, timeline::Error>) -> u8 {
+/// Prints the result of reading journals.
+fn print_journal(result: Result<String, timeline::Error>) -> u8 {
     match result {
         Ok(text) => print(&text),
         Err(error) => {

@@ -1,16 +1,15 @@
 //! Shell completions and man pages, made from the definitions of the commands.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 
-use crate::cli::offline::Pages;
-use crate::cli::standfast::Cli;
+use crate::arguments::offline::Pages;
+use crate::arguments::standfast::Cli;
 
-/// Commands of administrators.
+/// The manual section for administration commands.
 const SECTION: &str = "8";
 
 /// `standfast pages`.
@@ -36,10 +35,10 @@ pub(crate) fn run(what: &Pages) -> u8 {
     }
 }
 
-/// The page of a command, and those of the commands below it.
+/// Writes the page of a command, and those of its subcommands.
 fn write(command: &Command, folder: &Path) -> io::Result<()> {
-    for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
-        write(below, folder)?;
+    for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+        write(subcommand, folder)?;
     }
     let page = Man::new(command.clone()).section(SECTION).manual("Standfast");
     let mut text = Vec::new();

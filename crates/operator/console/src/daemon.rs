@@ -24,30 +24,30 @@ use crate::request::{JSON, Problem, Response};
 pub(crate) const FAILOVER: &str = "failover";
 /// The role of the virtual servers.
 pub(crate) const BALANCER: &str = "balancer";
-/// Those that have events: the roles that answer questions, in the order of their answers, and the proxies.
+/// The sources of events: the roles that respond to requests, in the order of their responses, and the proxies.
 pub(crate) const ROLES: [&str; 3] = [FAILOVER, BALANCER, PROXY];
 
-/// Time for a role to tell its state. Prometheus waits for 10 s, and must learn which role hangs.
+/// Timeout for a role's state. Prometheus waits for 10 s, and must learn which role hangs.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(8);
-/// Time for a proxy to tell its state.
+/// Timeout for a proxy's state.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(500);
 /// During a reload the old process runs beside the new one.
 const MAX_PROXIES: usize = 8;
-/// How long a state is shown again.
-const FRESH: Duration = Duration::from_millis(50);
-/// The same for certificates: a thread that serves clients parses all of them for the answer.
-const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
+/// How long a state is cached.
+const STATE_MAX_AGE: Duration = Duration::from_millis(50);
+/// How long certificates are cached. A proxy thread that serves clients parses all of them for each response.
+const CERTIFICATES_MAX_AGE: Duration = Duration::from_secs(30);
 
-/// The supervisor, and what is known of the roles.
+/// The connection to the supervisor, and the cached state of the roles.
 pub(crate) struct Link {
     pub(crate) roles: control::link::Link,
-    seen: Latest<CachedStatus>,
-    routers: Latest<Option<Snapshot>>,
-    certificates: Latest<Vec<ServedCertificate>>,
+    cached: Cache<CachedStatus>,
+    routers: Cache<Option<Snapshot>>,
+    certificates: Cache<Vec<ServedCertificate>>,
 }
 
-/// The last answer, and when it was complete.
-type Latest<T> = Mutex<Option<(Instant, Rc<T>)>>;
+/// The last response, and when it was complete.
+type Cache<T> = Mutex<Option<(Instant, Rc<T>)>>;
 
 /// A state, and its JSON.
 pub(crate) struct CachedStatus {
@@ -56,8 +56,8 @@ pub(crate) struct CachedStatus {
 }
 
 impl CachedStatus {
-    /// The state as an answer.
-    pub(crate) fn answer(&self) -> Response {
+    /// The state as a response.
+    pub(crate) fn response(&self) -> Response {
         let mut json = self.json.borrow_mut();
         let body = json.get_or_insert_with(|| Response::json(200, &self.status).body);
         Response::new(200, JSON, Rc::clone(body))
@@ -68,27 +68,27 @@ impl Link {
     pub(crate) fn new(roles: control::link::Link) -> Self {
         Self {
             roles,
-            seen: Mutex::default(),
+            cached: Mutex::default(),
             routers: Mutex::default(),
             certificates: Mutex::default(),
         }
     }
 
-    /// Asks the supervisor. The state is asked for again afterwards if this changes it.
+    /// Sends a request to the supervisor. Invalidates the cached state if the request changes it.
     pub(crate) async fn supervisor<T: DeserializeOwned>(
         &self,
-        question: SupervisorRequest,
+        request: SupervisorRequest,
     ) -> Result<T, Problem> {
         let changes =
-            matches!(question, SupervisorRequest::Reload { .. } | SupervisorRequest::Detail { .. });
-        let answer = self.roles.value(question).await;
+            matches!(request, SupervisorRequest::Reload { .. } | SupervisorRequest::Detail { .. });
+        let result = self.roles.value(request).await;
         if changes {
-            self.forget().await;
+            self.invalidate().await;
         }
-        Ok(answer?)
+        Ok(result?)
     }
 
-    /// Asks a role that has to be there.
+    /// Sends a request to a role that must be running.
     pub(crate) async fn role(
         &self,
         role: &str,
@@ -96,19 +96,19 @@ impl Link {
     ) -> Result<Reply, Problem> {
         match self.roles.role(role, request).await? {
             Some(reply) => Ok(reply),
-            None => Err(self.absence(role).await),
+            None => Err(self.absence_error(role).await),
         }
     }
 
-    /// Gives a role an order in the name of a client; returns its answer.
-    pub(crate) async fn order(
+    /// Sends a command to a role on behalf of a client, and returns the role's message.
+    pub(crate) async fn command(
         &self,
         role: &str,
-        order: &impl ApiRequest,
+        command: &impl ApiRequest,
         by: &str,
     ) -> Result<String, Problem> {
-        let reply = self.role(role, &Attributed { order, by }).await;
-        self.forget().await;
+        let reply = self.role(role, &Attributed { order: command, by }).await;
+        self.invalidate().await;
         match reply? {
             Reply::Done(text) => Ok(text),
             Reply::Error(reason) => Err(Problem::new(409, reason)),
@@ -116,8 +116,8 @@ impl Link {
         }
     }
 
-    /// Why a role does not run.
-    pub(crate) async fn absence(&self, role: &str) -> Problem {
+    /// The error for a role that is not running.
+    pub(crate) async fn absence_error(&self, role: &str) -> Problem {
         let daemon: Result<Daemon, _> = self.roles.value(SupervisorRequest::Daemon).await;
         let is_wanted = daemon.is_ok_and(|daemon| daemon.roles.iter().any(|it| it.name == role));
         let needs = if role == FAILOVER { "vrrp_instance" } else { "virtual_server" };
@@ -135,32 +135,32 @@ impl Link {
 
     /// The state of everything without free text, at most 50 ms old.
     pub(crate) async fn status(&self) -> Result<Rc<CachedStatus>, Problem> {
-        let look = async {
+        let fetch = async {
             let mut status = self.private_status().await?;
             status.withhold();
             Ok(CachedStatus { status, json: RefCell::default() })
         };
-        fresh(&self.seen, FRESH, look).await
+        cached_or_fetch(&self.cached, STATE_MAX_AGE, fetch).await
     }
 
-    /// The same of the failover role alone, if it answers. No other role or proxy that hangs delays it.
+    /// The state of the failover role alone, if it responds. A hung proxy or other role does not delay it.
     pub(crate) async fn routers(&self) -> Result<Rc<Option<Snapshot>>, Problem> {
-        let look = async {
+        let fetch = async {
             Ok(match self.state(FAILOVER).await {
                 Some(Ok(Reply::Snapshot(snapshot))) => Some(*snapshot),
                 _ => None,
             })
         };
-        fresh(&self.routers, FRESH, look).await
+        cached_or_fetch(&self.routers, STATE_MAX_AGE, fetch).await
     }
 
-    /// Something has changed.
-    pub(crate) async fn forget(&self) {
+    /// Drops the cached state after a change.
+    pub(crate) async fn invalidate(&self) {
         *self.routers.lock().await = None;
-        *self.seen.lock().await = None;
+        *self.cached.lock().await = None;
     }
 
-    /// What a role says of its state, if it runs.
+    /// The state that a role reports, if it is running.
     async fn state(&self, role: &str) -> Option<Result<Reply, Error>> {
         let mut connection = self.roles.connect(role).await.ok()??;
         let reply = timeout(ROLE_TIMEOUT, connection.ask(&Request::Status)).await;
@@ -194,37 +194,37 @@ impl Link {
 
     /// The proxies of this machine.
     async fn proxies(&self) -> Vec<ProxyStatus> {
-        let answers = self.ask_proxies(&ProxyRequest::Status).await.into_iter();
-        let status = answers.map(|(reply, _)| match reply {
+        let replies = self.query_proxies(&ProxyRequest::Status).await.into_iter();
+        let status = replies.map(|(reply, _)| match reply {
             Some(ProxyReply::Status(status)) => status,
             _ => ProxyStatus { silent: true, ..ProxyStatus::default() },
         });
         status.collect()
     }
 
-    /// The certificates that they show to clients.
+    /// The certificates that the proxies serve to clients.
     pub(crate) async fn certificates(&self) -> Rc<Vec<ServedCertificate>> {
-        let look = async {
-            let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
-            let served = answers.filter_map(|(reply, _)| match reply {
+        let fetch = async {
+            let replies = self.query_proxies(&ProxyRequest::Certificates).await.into_iter();
+            let served = replies.filter_map(|(reply, _)| match reply {
                 Some(ProxyReply::Certificates(served)) => Some(served),
                 _ => None,
             });
             Ok(served.flatten().collect())
         };
-        fresh(&self.certificates, CERTIFICATES_FRESH, look).await.unwrap_or_default()
+        cached_or_fetch(&self.certificates, CERTIFICATES_MAX_AGE, fetch).await.unwrap_or_default()
     }
 
-    /// Asks all proxies of this machine: the first reply of each, if it came in time, and the connection.
-    pub(crate) async fn ask_proxies(
+    /// Queries all proxies of this machine. Returns the first reply of each, if it came in time, and the connection.
+    pub(crate) async fn query_proxies(
         &self,
         request: &ProxyRequest,
     ) -> Vec<(Option<ProxyReply>, Connection)> {
-        self.ask_proxies_within(request, PROXY_TIMEOUT).await
+        self.query_proxies_within(request, PROXY_TIMEOUT).await
     }
 
-    /// The same with another timeout for each proxy.
-    pub(crate) async fn ask_proxies_within(
+    /// Like [`Self::query_proxies`], with another timeout for each proxy.
+    pub(crate) async fn query_proxies_within(
         &self,
         request: &ProxyRequest,
         limit: Duration,
@@ -235,11 +235,11 @@ impl Link {
             && let Ok(Some(mut proxy)) =
                 self.roles.connect_by(SupervisorRequest::Proxy { number }).await
         {
-            let answer = async {
+            let exchange = async {
                 proxy.say(request).await?;
                 proxy.reply_by(ProxyReply::parse).await
             };
-            let reply = timeout(limit, answer).await.ok().and_then(Result::ok);
+            let reply = timeout(limit, exchange).await.ok().and_then(Result::ok);
             proxies.push((reply, proxy));
         }
         proxies
@@ -258,31 +258,31 @@ impl From<Error> for Problem {
     }
 }
 
-/// The last answer while it is younger than `age`, or else a new one.
-async fn fresh<T>(
-    latest: &Latest<T>,
+/// The cached value while it is younger than `age`, or else a new one.
+async fn cached_or_fetch<T>(
+    cache: &Cache<T>,
     age: Duration,
-    look: impl Future<Output = Result<T, Problem>>,
+    fetch: impl Future<Output = Result<T, Problem>>,
 ) -> Result<Rc<T>, Problem> {
-    // Others wait here for the state that the first one asks for.
-    let mut latest = latest.lock().await;
-    if let Some((at, last)) = &*latest
+    // Concurrent clients wait here for the result of the first one's query.
+    let mut cache = cache.lock().await;
+    if let Some((at, last)) = &*cache
         && at.elapsed() < age
     {
         return Ok(Rc::clone(last));
     }
-    let new = Rc::new(look.await?);
-    *latest = Some((Instant::now(), Rc::clone(&new)));
+    let new = Rc::new(fetch.await?);
+    *cache = Some((Instant::now(), Rc::clone(&new)));
     Ok(new)
 }
 
-/// A system call or a part of ours that cannot fail has failed.
+/// Logs an unexpected internal failure, and turns it into status 500.
 fn internal(error: impl std::fmt::Display) -> Problem {
     log::warn!("API: {error}");
     Problem::new(500, format!("internal error: {error}"))
 }
 
-/// A role answers something else than was asked.
+/// The error for a reply that does not match its request.
 pub(crate) fn unexpected(reply: &Reply) -> Problem {
     match reply {
         Reply::Error(reason) => Problem::new(409, reason.clone()),

@@ -16,46 +16,47 @@ use sorting::Arrange as _;
 use tokio::sync::Mutex;
 
 use crate::daemon::{Link, unexpected};
-use crate::neighbours::{Neighbours, QuerySettings};
+use crate::neighbours::Neighbours;
+use crate::node_client::QuerySettings;
 use crate::request::{Problem, Request};
 
-/// The page's history is read again after this time. What roles tell meanwhile it has from them.
-const FRESH: Duration = Duration::from_secs(10);
-/// Events of each role for the page.
-const RECENT: usize = 300;
-/// Events of each role of another node.
-const OF_OTHERS: usize = 1000;
+/// How long the page's history is cached. Newer events come from the status of the roles.
+const MAX_AGE: Duration = Duration::from_secs(10);
+/// Number of events per role for the page.
+const PAGE_EVENTS: usize = 300;
+/// Number of events per role of another node.
+const OTHER_NODE_EVENTS: usize = 1000;
 
-/// The latest entries.
+/// A cache of the latest journal entries.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
-    /// With the time when they were read.
+pub(crate) struct JournalCache {
+    /// The entries, and when they were read.
     read: Mutex<Option<(Instant, Rc<Vec<Entry>>)>>,
-    is_old: Cell<bool>,
+    is_stale: Cell<bool>,
 }
 
-impl Recent {
+impl JournalCache {
     /// The latest events of this node. Without a journal there are none.
     pub(crate) async fn entries(&self, link: &Link) -> Rc<Vec<Entry>> {
-        // Others wait here for the one that reads.
+        // Concurrent clients wait here for the first one's read.
         let mut read = self.read.lock().await;
         if let Some((at, entries)) = &*read
-            && at.elapsed() < FRESH
-            && !self.is_old.get()
+            && at.elapsed() < MAX_AGE
+            && !self.is_stale.get()
         {
             return Rc::clone(entries);
         }
-        self.is_old.set(false);
-        let wanted = Wanted { most: Some(RECENT), ..Wanted::default() };
+        self.is_stale.set(false);
+        let wanted = Wanted { most: Some(PAGE_EVENTS), ..Wanted::default() };
         let entries = excerpt(link, wanted).await.map(|it| it.entries).unwrap_or_default();
         let entries = Rc::new(entries);
         *read = Some((Instant::now(), Rc::clone(&entries)));
         entries
     }
 
-    /// Something has happened that only the journal tells.
-    pub(crate) fn forget(&self) {
-        self.is_old.set(true);
+    /// Marks the cache as stale after an event that only the journal has.
+    pub(crate) fn invalidate(&self) {
+        self.is_stale.set(true);
     }
 }
 
@@ -69,28 +70,29 @@ pub(crate) async fn excerpt(link: &Link, wanted: Wanted) -> Result<Excerpt, Prob
     }
 }
 
-/// What a request for an excerpt wants.
+/// Parses the parameters of a request for an excerpt.
 pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
     let [since, until, most] = request.parameters(["since", "until", "most"])?;
-    let most = most.map(|most| most.parse().map_err(|_| no_number("most", &most))).transpose()?;
+    let most =
+        most.map(|most| most.parse().map_err(|_| invalid_number("most", &most))).transpose()?;
     Ok(Wanted { since: time("since", since)?, until: time("until", until)?, most })
 }
 
-/// What happened to all nodes, as incidents.
+/// The events of all nodes, grouped into incidents.
 pub(crate) async fn timeline(
     link: &Link,
     neighbours: &Rc<Neighbours>,
-    way: &QuerySettings,
+    node_client: &QuerySettings,
     request: &Request,
 ) -> Result<Timeline, Problem> {
     let [since, until, name, details] =
         request.parameters(["since", "until", "name", "details"])?;
     let (since, until) = (time("since", since)?, time("until", until)?);
     let wanted = Wanted { since, until, most: None };
-    let seen = link.status().await?;
+    let cached = link.status().await?;
     let Excerpt { mut entries, mut left_out, mut errors } = excerpt(link, wanted.clone()).await?;
-    let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
-    for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
+    let wanted = Wanted { most: Some(OTHER_NODE_EVENTS), ..wanted };
+    for (address, mut other) in neighbours.journals(&cached.status, node_client, &wanted).await {
         control::journal::name_apart(&entries, &mut other.entries, &address.to_string());
         other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
@@ -103,17 +105,16 @@ pub(crate) async fn timeline(
 
 /// Parses a parameter in seconds since 1970.
 pub(crate) fn time(name: &str, given: Option<String>) -> Result<Option<Timestamp>, Problem> {
-    let read = |text: String| serde_json::from_str(&text).map_err(|_| no_number(name, &text));
+    let read = |text: String| serde_json::from_str(&text).map_err(|_| invalid_number(name, &text));
     given.map(read).transpose()
 }
 
-fn no_number(name: &str, given: &str) -> Problem {
+fn invalid_number(name: &str, given: &str) -> Problem {
     Problem::new(400, format!("invalid value `{given}` for `{name}`"))
         .hint("times are seconds since 1970, such as 1795263474")
 }
 
-/// The events that the page tells, oldest first: those that roles have in memory, and those that only the
-/// journals have.
+/// The events for the page, oldest first: those that roles have in memory, and those that only the journals have.
 pub(crate) fn events<'a>(status: &'a Status, past: &'a [Entry]) -> Vec<(&'a str, &'a Record)> {
     let instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let servers = status.balancing.iter().flat_map(|all| &all.virtual_servers);

@@ -1,5 +1,8 @@
 //! All problems of a node, with causes and remedies, worst first.
 
+mod dns;
+mod group;
+
 use control::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
 use control::daemon::{RoleState, Status};
 use control::drift::ChangedFiles;
@@ -11,21 +14,22 @@ use control::{Timestamp, journal, termination};
 use diagnose::attention;
 use sorting::Arrange as _;
 
-use crate::page::html::plain;
+pub(crate) use self::group::of_group;
+use crate::server_name::plain;
 
 /// Number of servers that a problem names.
-const NAMED: usize = 3;
+const MAX_NAMES: usize = 3;
 
-/// For so many seconds the death of a worker is told.
+/// How long the crash of a worker is reported, in seconds.
 const CRASH_SHOWN_FOR: f64 = 600.0;
 
 /// Seconds after which a `peers` link counts as down. A peer that starts or reloads connects sooner.
 const PEER_GRACE: u32 = 5;
 
-/// What follows from a backend without a server.
-const TURNED_AWAY: &str = "clients are rejected (HTTP clients get status 503)";
+/// The consequence of a backend without a server.
+const CLIENTS_REJECTED: &str = "clients are rejected (HTTP clients get status 503)";
 
-/// The subject of what concerns a whole proxy.
+/// The subject of problems that concern a whole proxy.
 pub const PROXY: &str = "haproxy";
 
 /// The problems of a node.
@@ -39,7 +43,7 @@ pub fn of(status: &Status, now: Timestamp) -> Vec<Problem> {
         balancer(balancing, &mut found);
     }
     found.extend(of_proxies(&status.proxies, now));
-    // Stable: those of one weight keep the order of the configuration.
+    // The sort is stable, so problems of equal weight keep the order of the configuration.
     found.arrange_by_key(|problem| problem.weight);
     found
 }
@@ -54,7 +58,7 @@ pub fn of_proxies(proxies: &[ProxyStatus], now: Timestamp) -> Vec<Problem> {
     found
 }
 
-/// Certificates that have expired, and are still shown to clients.
+/// Certificates that have expired, and are still served to clients.
 pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Problem> {
     let expired = |certificate: &ServedCertificate| {
         let until = u64::try_from(certificate.until).unwrap_or_default();
@@ -87,15 +91,15 @@ pub fn of_changed_files(changed: &ChangedFiles) -> Vec<Problem> {
     changed.map(problem).collect()
 }
 
-/// A proxy that ran since the machine booted, and cannot be reached though it was not stopped, or was stopped on a
-/// MASTER. `past`: what the journals say.
+/// A proxy that has run since the machine booted, and is either unreachable without having been stopped, or was stopped
+/// on a MASTER. `past` has the entries of the journals.
 pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
     let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
     let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
     let of_proxy = events().filter(|(it, _)| it.role == journal::PROXY && it.boot == present.boot);
     let mut kinds = of_proxy.map(|(_, event)| event.kind.as_str());
     let was_stopped = match kinds.next()? {
-        // Without a master, the process that writes the journal ends when the one that serves has died.
+        // Without a master, the journal writer stops when the serving process has died.
         STOPPED => kinds.next() != Some(DIED),
         last => last == STOPPING,
     };
@@ -119,7 +123,7 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
     })
 }
 
-/// A worker of the proxy that runs has died lately. The one in its place knows nothing of that.
+/// A recent crash of a worker of the running proxy. Only the journal has it: the new worker does not know of it.
 pub(crate) fn of_crashed_proxy(past: &[Entry], now: Timestamp) -> Option<Problem> {
     let events = past.iter().rev().filter(|it| it.role == journal::PROXY).filter_map(Entry::event);
     let death = events.take_while(|it| it.kind != "started").find(|it| it.kind == DIED)?;
@@ -137,7 +141,7 @@ fn problem(weight: Weight, subject: &str, what: impl Into<String>) -> Problem {
 }
 
 fn daemon(status: &Status, found: &mut Vec<Problem>) {
-    // Beside a proxy the daemon may run only for its page.
+    // Next to a proxy, the daemon may run only to serve the status page.
     if let Some(what) = status.daemon.idleness().filter(|_| status.proxies.is_empty()) {
         let command = "standfast check".to_owned();
         found.push(Problem { command, ..problem(Weight::Degraded, "", what) });
@@ -189,7 +193,7 @@ fn announcement(of: &Announcement, found: &mut Vec<Problem>) {
         let undo = format!("standfast handover {} --undo", of.name);
         (Weight::Intended, "withdrawn", "an operator withdrew it".to_owned(), undo)
     } else if of.state == Reach::Withdrawn {
-        // Whether other nodes serve, the routers know.
+        // Only the routers know whether other nodes serve the address.
         let why = of.faults.iter().chain(&of.waiting_for).cloned().collect::<Vec<_>>().join("; ");
         (Weight::Degraded, "not announced to the routers", why, explain)
     } else {
@@ -205,11 +209,11 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
         let explain = format!("standfast explain {}", instance.name);
         if instance.state == State::Fault {
             let tracked = instance.priority.terms.iter().find_map(|term| {
-                let is_it = |tracker: &&Tracker| {
+                let is_tracked = |tracker: &&Tracker| {
                     (&tracker.kind, &tracker.name) == (&term.kind, &term.name)
                         && tracker.state == "down"
                 };
-                snapshot.trackers.iter().find(is_it).filter(|_| term.weight.is_none())
+                snapshot.trackers.iter().find(is_tracked).filter(|_| term.weight.is_none())
             });
             let detail = tracked.map(|it| it.detail.clone()).filter(|it| !it.is_empty());
             found.push(Problem {
@@ -218,7 +222,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
                 remedy: detail.map(|it| format!("last result: {it}")).unwrap_or_default(),
                 command: explain.clone(),
                 since: Some(instance.since),
-                // Whether another node serves, only the nodes together show.
+                // Only a comparison of all nodes shows whether another one serves.
                 ..problem(
                     Weight::Degraded,
                     &instance.name,
@@ -305,7 +309,7 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
     let down: Vec<&RealServer> = of.real_servers.iter().filter(is_down).collect();
     let all = of.real_servers.len();
     let reason = down.first().map(|first| first.cause.clone()).unwrap_or_default();
-    let command = format!("standfast explain {}", word(&of.name));
+    let command = format!("standfast explain {}", shell_word(&of.name));
     if of.state == Health::Down {
         let sorry = of.sorry_server.as_ref().filter(|sorry| sorry.active);
         let what = match down.len() {
@@ -329,23 +333,23 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
             ..problem(
                 Weight::Degraded,
                 &of.name,
-                few_down(all, &down.iter().map(|it| it.name.as_str()).collect::<Vec<_>>()),
+                servers_down(all, &down.iter().map(|it| it.name.as_str()).collect::<Vec<_>>()),
             )
         });
     }
-    let ordered = of
+    let overridden = of
         .real_servers
         .iter()
         .filter(|server| matches!(server.order, Some(Override::Drain { .. } | Override::Disable)));
-    for server in ordered {
+    for server in overridden {
         let what = match server.order {
             Some(Override::Drain { finished: true, .. }) => "is drained",
             Some(Override::Drain { .. }) => "is draining",
             _ => "is disabled",
         };
         found.push(Problem {
-            // With the protocol: without it, it means the virtual servers of TCP and of UDP.
-            command: format!("standfast server enable '{}' {}", of.name, word(&server.name)),
+            // The name includes the protocol; otherwise it would select both the TCP and the UDP virtual server.
+            command: format!("standfast server enable '{}' {}", of.name, shell_word(&server.name)),
             since: server.ordered,
             ..problem(Weight::Intended, &of.name, format!("{} {what}", plain(&server.name)))
         });
@@ -353,16 +357,16 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
 }
 
 /// A server's name as an argument in a shell.
-fn word(name: &str) -> String {
+fn shell_word(name: &str) -> String {
     let name = plain(name);
     if name.contains([' ', '[']) { format!("'{name}'") } else { name }
 }
 
 /// `2 of 12 servers are down: a, b`.
-fn few_down(all: usize, names: &[&str]) -> String {
-    let named: Vec<_> = names.iter().take(NAMED).map(|name| plain(name)).collect();
+fn servers_down(all: usize, names: &[&str]) -> String {
+    let named: Vec<_> = names.iter().take(MAX_NAMES).map(|name| plain(name)).collect();
     let named = named.join(", ");
-    let more = names.len().saturating_sub(NAMED);
+    let more = names.len().saturating_sub(MAX_NAMES);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let verb = if names.len() == 1 { "is" } else { "are" };
     format!("{} of {all} servers {verb} down: {named}{more}", names.len())
@@ -371,7 +375,7 @@ fn few_down(all: usize, names: &[&str]) -> String {
 fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
     if proxy.silent {
         found.push(Problem {
-            // For systemd such a proxy is `active (running)`.
+            // systemd shows such a proxy as `active (running)`.
             why: "the process exists, but is overloaded, hangs or was suspended (STAT T)"
                 .to_owned(),
             command: "ps -o pid,stat,pcpu,wchan,cmd -C haproxy".to_owned(),
@@ -394,7 +398,7 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, PROXY, "a proxy thread is stalled")
         });
     }
-    if let Some(last) = proxy.exhausted.filter(|last| *last < NOW) {
+    if let Some(last) = proxy.exhausted.filter(|last| *last < RECENT_SECONDS) {
         found.push(Problem {
             why: format!(
                 "{} connections are open; {last} s ago a new one could not be accepted",
@@ -413,7 +417,7 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Degraded, PROXY, "the last reload of the proxy was refused")
         });
     }
-    found.extend(crate::dns_problems::of(proxy));
+    found.extend(dns::of(proxy));
     found.extend(proxy.peers.iter().filter_map(|link| peer_link(link, now)));
     let is_full = proxy.maxconn.is_some_and(|most| proxy.connections >= most);
     if is_full {
@@ -424,8 +428,8 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, PROXY, "no more connections are accepted")
         });
     }
-    let is_told = |state: &str| state == "OPEN" || state == "FULL" && is_full;
-    for frontend in proxy.frontends.iter().filter(|it| !is_told(&it.state)) {
+    let needs_no_report = |state: &str| state == "OPEN" || state == "FULL" && is_full;
+    for frontend in proxy.frontends.iter().filter(|it| !needs_no_report(&it.state)) {
         let (weight, what, remedy) = match frontend.state.as_str() {
             "FULL" => (Weight::Outage, "no more connections are accepted", "maxconn is reached"),
             _ => (Weight::Intended, "paused", "`enable frontend` on the stats socket resumes it"),
@@ -476,10 +480,10 @@ fn outage(name: &str, outage: &Outage) -> Problem {
     }
 }
 
-/// What failed so many seconds ago fails now.
-const NOW: u32 = 60;
+/// A failure counts as current for this many seconds.
+const RECENT_SECONDS: u32 = 60;
 
-/// Sessions that fail.
+/// Adds a problem for each notable kind of failed session.
 fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec<Problem>) {
     for it in failures {
         let Some(weight) = it.weight() else { continue };
@@ -495,7 +499,7 @@ fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec
 }
 
 fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
-    // Without a server that can be used, sessions end as if one had refused them: that is told below.
+    // Without a usable server, sessions end as if one had refused them. That is reported below.
     let is_own = |it: &&Failures| it.ended != "SC";
     let own: Vec<Failures> = backend.failures.iter().filter(is_own).cloned().collect();
     failing(&backend.name, &own, now, found);
@@ -515,9 +519,9 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     let all = backend.servers.len();
     let (weight, what, remedy) = match backend.state.as_str() {
         "DOWN" => {
-            (Weight::Outage, format!("{} of {all} servers are down", down.len()), TURNED_AWAY)
+            (Weight::Outage, format!("{} of {all} servers are down", down.len()), CLIENTS_REJECTED)
         }
-        _ => (Weight::Degraded, few_down(all, &names), ""),
+        _ => (Weight::Degraded, servers_down(all, &names), ""),
     };
     // `DOWN 1/2`: its last check has passed.
     let why = match last.state.strip_prefix("DOWN ").and_then(|it| it.split_once('/')) {
@@ -526,7 +530,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
         }
         None => last.check.clone(),
     };
-    // An order outlasts reloads and may be forgotten: its end would end the outage.
+    // An override survives reloads and may be forgotten, and removing it would end the outage.
     let why =
         match backend.servers.iter().find(|it| !is_down(it) && !it.state.contains("resolution")) {
             Some(it) if backend.state == "DOWN" => {
@@ -537,7 +541,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     found.push(Problem {
         why,
         remedy: remedy.to_owned(),
-        command: by_hand(backend, last),
+        command: manual_check(backend, last),
         since: Some(last.since(now)),
         ..problem(weight, &backend.name, what)
     });
@@ -552,7 +556,7 @@ fn overridden(backend: &Backend, server: &Server, now: Timestamp) -> Option<Prob
     let what = records().map(control::overrides::Override::origin).collect::<Vec<_>>().join("; ");
     Some(Problem {
         why: records().flat_map(|it| it.schedule(now)).collect::<Vec<_>>().join(", "),
-        command: format!("standfast server enable {}", word(&record.target.to_string())),
+        command: format!("standfast server enable {}", shell_word(&record.target.to_string())),
         since: Some(record.at),
         ..problem(Weight::Intended, &name, what)
     })
@@ -586,27 +590,29 @@ fn withdrawn_server(backend: &Backend, server: &Server, now: Timestamp) -> Optio
     })
 }
 
-/// A backend without a server that takes clients, although no check fails: they are drained, in maintenance,
-/// weigh 0, or their names have no address.
+/// A backend without a usable server although no check fails: its servers are drained, in maintenance, have weight 0,
+/// or their names do not resolve.
 fn withdrawn(backend: &Backend) -> Option<Problem> {
     let first = backend.servers.first().filter(|_| backend.state == "DOWN")?;
-    let nameless = backend.servers.iter().find(|it| it.state.contains("resolution"));
-    let is_asked = backend.failures.iter().any(|it| it.ended == "SC" && it.last < NOW);
-    // A spare backend may be so for months.
-    let weight = if nameless.is_some() || is_asked { Weight::Outage } else { Weight::Intended };
-    let server = nameless.unwrap_or(first);
+    let unresolved = backend.servers.iter().find(|it| it.state.contains("resolution"));
+    let has_clients =
+        backend.failures.iter().any(|it| it.ended == "SC" && it.last < RECENT_SECONDS);
+    // A spare backend may be in this state for months.
+    let weight =
+        if unresolved.is_some() || has_clients { Weight::Outage } else { Weight::Intended };
+    let server = unresolved.unwrap_or(first);
     Some(Problem {
         why: format!("{} is {}, weight {}", server.name, server.state, server.weight),
-        remedy: TURNED_AWAY.to_owned(),
+        remedy: CLIENTS_REJECTED.to_owned(),
         command: format!("standfast explain {}", backend.name),
         ..problem(weight, &backend.name, "no server is available")
     })
 }
 
-/// Asks a server what its check asked.
-fn by_hand(backend: &Backend, server: &Server) -> String {
+/// A command that repeats a server's health check manually.
+fn manual_check(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
-        // The port may well be open. What the check sends is not published.
+        // The port may be open although the check fails, and the check's request is not published.
         _ if ["External", "Agent", "Layer7"].iter().any(|it| server.check.starts_with(it)) => {
             format!("standfast explain {}", backend.name)
         }
@@ -622,14 +628,14 @@ mod tests {
 
     use super::*;
 
-    fn told(status: &Status) -> Vec<(Weight, String)> {
-        let told =
+    fn reported(status: &Status) -> Vec<(Weight, String)> {
+        let reported =
             |problem: Problem| (problem.weight, format!("{}: {}", problem.subject, problem.what));
-        of(status, Timestamp::default()).into_iter().map(told).collect()
+        of(status, Timestamp::default()).into_iter().map(reported).collect()
     }
 
     #[test]
-    fn a_reversed_tracker_that_is_down_lowers_nothing() {
+    fn reversed_tracker_that_is_down_is_not_reported() {
         for reverse in [false, true] {
             let term = serde_json::json!({"kind": "", "name": "", "state": "down", "adds": 0});
             let term = serde_json::from_value(term).unwrap();
@@ -641,13 +647,13 @@ mod tests {
             });
             let trackers = vec![Tracker { state: "down".into(), ..Tracker::default() }];
             let snapshot = Snapshot { instances: vec![instance], trackers, ..Snapshot::default() };
-            let told = told(&Status { failover: Some(snapshot), ..Status::default() });
-            assert_eq!(told.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
+            let reported = reported(&Status { failover: Some(snapshot), ..Status::default() });
+            assert_eq!(reported.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
         }
     }
 
     #[test]
-    fn a_proxy_is_missed_unless_it_was_stopped_or_the_machine_has_booted() {
+    fn proxy_is_lost_unless_it_was_stopped_or_the_machine_rebooted() {
         let now = Timestamp::default();
         let entry = |role: &str, boot: &str, kind: &str| Entry {
             number: 1,
@@ -666,14 +672,14 @@ mod tests {
                 String::new(),
             )),
         };
-        let is_missed = |proxies, boot, kind| {
+        let is_lost = |proxies, boot, kind| {
             let past = [entry(journal::PROXY, boot, kind), entry("failover", "this", "started")];
             of_lost_proxy(&Status { proxies, ..Status::default() }, &past).is_some()
         };
-        assert!(is_missed(vec![], "this", "started"));
-        assert!(!is_missed(vec![], "this", STOPPED));
-        assert!(!is_missed(vec![], "earlier", "started"));
-        assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
+        assert!(is_lost(vec![], "this", "started"));
+        assert!(!is_lost(vec![], "this", STOPPED));
+        assert!(!is_lost(vec![], "earlier", "started"));
+        assert!(!is_lost(vec![ProxyStatus::default()], "this", "started"));
         let past = [DIED, STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
         assert!(of_lost_proxy(&Status::default(), &past).is_some());
 
@@ -687,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_a_problem_from_its_end_on() {
+    fn certificate_is_a_problem_from_its_expiry_time() {
         let served = [-1, 100, 101]
             .map(|until| ServedCertificate { path: format!("{until}.pem").into(), until });
         let found = of_certificates(&served, Timestamp::from_micros(100_000_000));
@@ -696,7 +702,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_has_passed_is_no_reason_to_be_down() {
+    fn recovering_server_reports_its_passed_checks() {
         let server = Server { name: "a".into(), state: "DOWN 1/2".into(), ..Server::default() };
         let web = Backend { servers: vec![server], ..Backend::default() };
         let mut found = Vec::new();
@@ -736,7 +742,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_notice_comes_first() {
+    fn outages_come_first() {
         let server = |name: &str, state: &str| Server {
             name: name.into(),
             state: state.into(),
@@ -762,15 +768,15 @@ mod tests {
             (Degraded, "web: 1 of 2 servers is down: b".to_owned()),
             (Intended, "spare: no server is available".to_owned()),
         ];
-        assert_eq!(told(&Status { proxies, ..Status::default() }), expected);
+        assert_eq!(reported(&Status { proxies, ..Status::default() }), expected);
     }
 
     #[test]
-    fn an_open_port_says_nothing_of_an_external_check() {
+    fn port_test_is_suggested_only_for_layer_4_checks() {
         let command = |check: &str| {
             let address = "192.0.2.7:80".into();
             let server = Server { address, check: check.into(), ..Server::default() };
-            by_hand(&Backend { name: "db".into(), ..Backend::default() }, &server)
+            manual_check(&Backend { name: "db".into(), ..Backend::default() }, &server)
         };
         assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
         assert_eq!(command("Layer7 wrong status"), "standfast explain db");
@@ -788,19 +794,19 @@ mod tests {
 
     #[test]
     fn a_peers_link_is_down_after_a_grace_period() {
-        let told = |down_for, stopping| {
+        let reported = |down_for, stopping| {
             let (section, name) = ("pair".to_owned(), "lb2".to_owned());
             let peers = vec![PeerLink { section, name, down_for, ..PeerLink::default() }];
             let proxies = vec![ProxyStatus { peers, stopping, ..ProxyStatus::default() }];
-            let told = told(&Status { proxies, ..Status::default() });
-            told.contains(&(Degraded, "peers pair: the link to peer lb2 is down".to_owned()))
+            let reported = reported(&Status { proxies, ..Status::default() });
+            reported.contains(&(Degraded, "peers pair: the link to peer lb2 is down".to_owned()))
         };
-        assert!(told(Some(5), false));
-        assert!(!told(None, false) && !told(Some(4), false) && !told(Some(5), true));
+        assert!(reported(Some(5), false));
+        assert!(!reported(None, false) && !reported(Some(4), false) && !reported(Some(5), true));
     }
 
     #[test]
-    fn a_drained_server_is_no_fault() {
+    fn drained_server_is_an_intended_state() {
         let real = |name: &str, state, order| RealServer {
             name: name.into(),
             state,
@@ -817,6 +823,6 @@ mod tests {
         let ipvs = Ipvs { available: true, ..Ipvs::default() };
         let balancing = Balancing { ipvs, virtual_servers: vec![web], ..Balancing::default() };
         let status = Status { balancing: Some(balancing), ..Status::default() };
-        assert_eq!(told(&status), [(Intended, "web: a is drained".to_owned())]);
+        assert_eq!(reported(&status), [(Intended, "web: a is drained".to_owned())]);
     }
 }

@@ -1,5 +1,7 @@
 //! The request and response types of the routes.
 
+pub(crate) mod scope;
+
 use std::borrow::Cow;
 use std::rc::Rc;
 
@@ -7,9 +9,9 @@ use http::Head;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::scope::Scope;
+use crate::request::scope::Scope;
 
-/// The media type of most answers.
+/// The media type of most responses.
 pub(crate) const JSON: &str = "application/json";
 
 /// A request with its body.
@@ -17,7 +19,7 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) struct Request {
     pub(crate) head: Head,
     pub(crate) body: Vec<u8>,
-    /// Who sends it, for the journal.
+    /// The sender's name, for the journal.
     pub(crate) by: String,
     /// The servers that its sender may see and change.
     pub(crate) scope: Scope,
@@ -34,10 +36,7 @@ impl Request {
             .collect()
     }
 
-    /// The parameters of the query, of which only these are allowed.
-    ///
-    /// # Errors
-    /// There is another one.
+    /// The values of the `allowed` query parameters. Any other parameter is an error.
     pub(crate) fn parameters<const N: usize>(
         &self,
         allowed: [&str; N],
@@ -65,15 +64,12 @@ impl Request {
         pairs.map(|(name, value)| (decoded(name, true), decoded(value.unwrap_or_default(), true)))
     }
 
-    /// The body as a value; no body is an empty object.
-    ///
-    /// # Errors
-    /// The body is something else.
+    /// Parses the body as JSON. An empty body counts as an empty object.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         if self.body.is_empty() {
             return value(b"{}");
         }
-        // Forms of foreign pages can have other types only.
+        // A cross-site form cannot send this media type.
         let kind = self.head.get(b"content-type").unwrap_or_default();
         let kind = kind.split(|&byte| byte == b';').next().unwrap_or_default();
         if !kind.trim_ascii().eq_ignore_ascii_case(JSON.as_bytes()) {
@@ -91,7 +87,7 @@ fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     })
 }
 
-/// Text without percent-encoding. In a query, `+` is a space.
+/// Decodes percent-encoding. In a query, `+` is a space.
 fn decoded(text: &[u8], is_query: bool) -> Cow<'_, str> {
     if !text.iter().any(|byte| matches!(byte, b'%' | b'+')) {
         return String::from_utf8_lossy(text);
@@ -112,24 +108,24 @@ fn decoded(text: &[u8], is_query: bool) -> Cow<'_, str> {
     String::from_utf8_lossy(&out).into_owned().into()
 }
 
-/// An answer with its whole body.
+/// A response with its whole body.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) status: u16,
     /// The media type.
     pub(crate) kind: &'static str,
-    /// More fields of the head.
-    pub(crate) fields: Vec<(&'static str, String)>,
-    /// Shared, since many clients may ask for the same.
+    /// Additional headers.
+    pub(crate) headers: Vec<(&'static str, String)>,
+    /// Shared, because many clients may get the same body.
     pub(crate) body: Rc<Vec<u8>>,
 }
 
 impl Response {
     pub(crate) fn new(status: u16, kind: &'static str, body: Rc<Vec<u8>>) -> Self {
-        Self { status, kind, fields: Vec::new(), body }
+        Self { status, kind, headers: Vec::new(), body }
     }
 
-    /// A JSON value.
+    /// A response with a JSON body.
     pub(crate) fn json(status: u16, value: &impl Serialize) -> Self {
         let mut body = serde_json::to_vec(value).unwrap_or_default();
         body.push(b'\n');
@@ -137,17 +133,17 @@ impl Response {
     }
 }
 
-/// Why a request is not carried out.
+/// An error response.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Problem {
     #[serde(skip)]
     pub(crate) status: u16,
-    /// What is wrong.
+    /// The error message.
     pub(crate) error: String,
-    /// What to do.
+    /// How to fix the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hint: Option<String>,
-    /// The methods of the path, if the request has another one.
+    /// The allowed methods, for status 405.
     #[serde(skip)]
     pub(crate) allow: Option<String>,
 }
@@ -165,15 +161,15 @@ impl Problem {
 
 impl From<Problem> for Response {
     fn from(problem: Problem) -> Self {
-        let mut answer = Self::json(problem.status, &problem);
+        let mut response = Self::json(problem.status, &problem);
         if problem.status == 401 {
-            answer.fields.push(("www-authenticate", "Bearer".to_owned()));
+            response.headers.push(("www-authenticate", "Bearer".to_owned()));
         }
         if problem.status == 503 {
-            answer.fields.push(("retry-after", "1".to_owned()));
+            response.headers.push(("retry-after", "1".to_owned()));
         }
-        answer.fields.extend(problem.allow.map(|methods| ("allow", methods)));
-        answer
+        response.headers.extend(problem.allow.map(|methods| ("allow", methods)));
+        response
     }
 }
 
@@ -190,32 +186,32 @@ mod tests {
 
     #[test]
     fn paths_and_queries_are_decoded() {
-        let asked =
+        let parsed =
             request("/v1/instances/VI%5F1%2Fa+b%zz?name=%5B10.0.0.2%5D%3Atcp%3A80&after=a+b");
-        assert_eq!(asked.path(), ["v1", "instances", "VI_1/a+b%zz"]);
-        let [name, after, none] = asked.parameters(["name", "after", "other"]).unwrap();
+        assert_eq!(parsed.path(), ["v1", "instances", "VI_1/a+b%zz"]);
+        let [name, after, none] = parsed.parameters(["name", "after", "other"]).unwrap();
         assert_eq!(name.as_deref(), Some("[10.0.0.2]:tcp:80"));
         assert_eq!((after.as_deref(), none), (Some("a b"), None));
-        let problem = asked.parameters(["name"]).unwrap_err();
+        let problem = parsed.parameters(["name"]).unwrap_err();
         assert_eq!((problem.status, problem.error.as_str()), (400, "unknown parameter `after`"));
     }
 
     #[test]
-    fn a_body_has_to_be_json_and_to_say_so() {
+    fn body_must_be_json_with_its_content_type() {
         #[derive(Debug, PartialEq, serde::Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Wanted {
+        struct Options {
             #[serde(default)]
             dry_run: bool,
         }
-        let mut asked = request("/v1/reload");
-        assert_eq!(asked.json::<Wanted>().unwrap(), Wanted { dry_run: false });
-        asked.body = br#"{"dry_run":true}"#.to_vec();
-        assert_eq!(asked.json::<Wanted>().unwrap_err().status, 415);
-        asked.head.add(b"content-type", b"application/json; charset=utf-8");
-        assert_eq!(asked.json::<Wanted>().unwrap(), Wanted { dry_run: true });
-        asked.body = br#"{"dry":true}"#.to_vec();
-        let problem = asked.json::<Wanted>().unwrap_err();
+        let mut parsed = request("/v1/reload");
+        assert_eq!(parsed.json::<Options>().unwrap(), Options { dry_run: false });
+        parsed.body = br#"{"dry_run":true}"#.to_vec();
+        assert_eq!(parsed.json::<Options>().unwrap_err().status, 415);
+        parsed.head.add(b"content-type", b"application/json; charset=utf-8");
+        assert_eq!(parsed.json::<Options>().unwrap(), Options { dry_run: true });
+        parsed.body = br#"{"dry":true}"#.to_vec();
+        let problem = parsed.json::<Options>().unwrap_err();
         assert!(problem.status == 400 && problem.error.contains("`dry`"), "{problem:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The role's main loop, listening sockets and shutdown.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fs::File;
 use std::io;
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::supervisor::{Address, FromRole};
-use keepalived_conf::api_settings::{ApiSettings, Token};
+use keepalived_conf::api_settings::ApiSettings;
 use role::{Frame, Inherited, RoleCommand};
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -20,55 +20,21 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::api::server;
 use crate::daemon::Link;
-use crate::history::Recent;
-use crate::neighbours::QuerySettings;
-use crate::overview::Overview;
-use crate::peers::{self, Peers};
-use crate::replica::{self, Replica};
-use crate::server::{self, Connections};
+use crate::group::{peers, replica};
+use crate::history::JournalCache;
 use crate::settings;
-use crate::transport::ClientTls;
+use crate::state::{Connections, Console, Overview, Peers, Replica};
 
-/// It ends when nobody has been connected for so long.
-const IDLE: Duration = Duration::from_secs(180);
+/// The process exits after this time without a connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// What all connections share.
-pub(crate) struct Console {
-    pub(crate) link: Link,
-    pub(crate) tokens: RefCell<Vec<Token>>,
-    /// Wakes those who follow something when a reload has brought its tokens.
-    pub(crate) new_tokens: Notify,
-    /// What TCP clients must speak.
-    pub(crate) tls: RefCell<ClientTls>,
-    /// How other nodes are asked.
-    pub(crate) way: RefCell<QuerySettings>,
-    /// What the page shows beside the state.
-    pub(crate) overview: Overview,
-    /// This node's overrides.
-    pub(crate) replica: Replica,
-    /// The nodes with which they are exchanged.
-    pub(crate) peers: Peers,
-    /// Held while a server command is checked and stored.
-    pub(crate) commands: Mutex<()>,
-    /// What the journals say.
-    pub(crate) recent: Recent,
-    /// The daemon's user, who may change things as root may.
-    pub(crate) owner: u32,
-    /// Numbers of connections.
-    pub(crate) served: Connections,
-    /// Numbers of clients that follow events: on the unix socket, and over TCP.
-    pub(crate) followers: [Rc<Cell<usize>>; 2],
-}
-
-/// Runs the role until nobody needs it, or it is told to stop.
-///
-/// # Errors
-/// The event loop failed.
+/// Runs the role until it is idle or receives a stop command.
 pub fn run(inherited: Inherited) -> io::Result<()> {
     let Inherited { launch, configuration, channel, .. } = inherited;
     if launch.release {
-        // It leaves nothing behind.
+        // The console has no resources to release.
         return Ok(());
     }
     let link = Link::new(control::link::Link::new(channel.try_clone()?));
@@ -79,7 +45,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     let is_in_group = settings::is_in_group(&settings);
     let console = Rc::new(Console {
         link,
-        way: RefCell::new(settings::for_queries(&settings)),
+        node_client: RefCell::new(settings::for_queries(&settings)),
         tls: RefCell::new(settings::client_tls(&settings)),
         tokens: RefCell::new(settings.tokens),
         new_tokens: Notify::new(),
@@ -87,9 +53,9 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
         replica: Replica::default(),
         peers: Peers::default(),
         commands: Mutex::default(),
-        recent: Recent::default(),
+        journal: JournalCache::default(),
         owner,
-        served: Connections::default(),
+        connections: Connections::default(),
         followers: Default::default(),
     });
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -102,32 +68,32 @@ fn read_settings(configuration: &File) -> io::Result<ApiSettings> {
 }
 
 async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io::Result<()> {
-    let orders = Readiness::new(frame.channel())?;
+    let commands_ready = Readiness::new(frame.channel())?;
     let signals = Readiness::new(frame.signals())?;
     let mut listeners = listen(&frame, console);
     tokio::task::spawn_local(replica::maintain(Rc::clone(console)));
     peers::start(console, is_in_group);
-    // Not in the log: it starts and ends with its clients.
+    // The start is not logged, because the process starts and exits with its clients.
     frame.send(&FromRole::Ready);
-    let mut idle_at = Instant::now() + IDLE;
+    let mut idle_at = Instant::now() + IDLE_TIMEOUT;
     loop {
         tokio::select! {
-            ready = orders.readable() => ready?,
+            ready = commands_ready.readable() => ready?,
             ready = signals.readable() => ready?,
             () = sleep_until(idle_at) => {
                 // Clients that connect from now on wait for the next process.
-                if console.served.none_since(IDLE) && !console.peers.is_group() && !console.replica.has_work() {
+                if console.connections.is_idle_for(IDLE_TIMEOUT) && !console.peers.is_group() && !console.replica.has_pending_work() {
                     return Ok(());
                 }
-                idle_at = Instant::now() + IDLE;
+                idle_at = Instant::now() + IDLE_TIMEOUT;
             }
         }
-        while let Some(order) = frame.next_command() {
-            match order {
+        while let Some(command) = frame.next_command() {
+            match command {
                 RoleCommand::Stop | RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = read_settings(&configuration).map(|settings| {
-                        *console.way.borrow_mut() = settings::for_queries(&settings);
+                        *console.node_client.borrow_mut() = settings::for_queries(&settings);
                         peers::start(console, settings::is_in_group(&settings));
                         *console.tls.borrow_mut() = settings::client_tls(&settings);
                         *console.tokens.borrow_mut() = settings.tokens;

@@ -7,15 +7,15 @@ use control::snapshot::{Duplicate, Instance, MasterReason, Peer, Snapshot, State
 use control::{Record, Timestamp, span};
 use sorting::Arrange as _;
 
-/// What is wrong when this node hears another MASTER.
+/// The message when this node detects another MASTER.
 const TWO_MASTERS: &str = "two nodes are MASTER";
 
-/// A tracked object that changes so often in ten minutes flaps.
-const FLAPS: usize = 4;
+/// A tracked object is flapping if it changes this often in ten minutes.
+const FLAP_CHANGES: usize = 4;
 /// The least time without a change that ends flapping, in seconds.
 const STEADY: f64 = 60.0;
 
-/// What is wrong with all instances. What concerns several is told once.
+/// The problems of all instances. A problem that concerns several is reported once.
 pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
     let (mut of_node, mut of_instances) = (of_node(snapshot), Vec::new());
     for instance in &snapshot.instances {
@@ -33,7 +33,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
     of_node
 }
 
-/// What is wrong with an instance now, and what was in the last minutes.
+/// The problems of an instance, now and in the last minutes.
 pub fn of(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     let mut found = own(instance, snapshot);
     found.extend(of_node(snapshot));
@@ -45,16 +45,16 @@ fn own(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     barriers(instance, &mut found);
     splits(instance, snapshot.time, &mut found);
     silent(instance, snapshot.time, &mut found);
-    held_back(instance, &mut found);
-    cut_off(instance, snapshot, &mut found);
-    taken_away(instance, snapshot.time, &mut found);
+    blocked_preemption(instance, &mut found);
+    isolated_member(instance, snapshot, &mut found);
+    removed_by_others(instance, snapshot.time, &mut found);
     let flaps = |tracker: &&Tracker| {
         let mut terms = instance.priority.terms.iter();
-        tracker.changes.len() >= FLAPS
+        tracker.changes.len() >= FLAP_CHANGES
             && terms.any(|term| (&term.kind, &term.name) == (&tracker.kind, &tracker.name))
     };
     found.extend(snapshot.trackers.iter().filter(flaps).map(|it| flapping(it, snapshot.time)));
-    equals(instance, snapshot, &mut found);
+    equal_priorities(instance, snapshot, &mut found);
     found
 }
 
@@ -62,7 +62,7 @@ fn problem(weight: Weight, subject: &str, what: &str) -> Problem {
     Problem { weight, subject: subject.to_owned(), what: what.to_owned(), ..Problem::default() }
 }
 
-/// What is wrong with the whole machine, or has happened to it.
+/// The current and recent problems of the whole machine.
 fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
     let unfit = (!snapshot.unfit.is_empty()).then(|| Problem {
         kind: Some(Kind::Unfit),
@@ -71,19 +71,19 @@ fn of_node(snapshot: &Snapshot) -> Vec<Problem> {
             .to_owned(),
         ..problem(Weight::Degraded, "", "this node is unfit")
     });
-    let of = |mishap: &Record| Problem {
-        remedy: mishap.hint.clone().unwrap_or_default(),
+    let of = |event: &Record| Problem {
+        remedy: event.hint.clone().unwrap_or_default(),
         why: format!(
             "{} ago; {}",
-            span(mishap.time.until(snapshot.time)),
-            mishap.cause.as_deref().unwrap_or_default()
+            span(event.time.until(snapshot.time)),
+            event.cause.as_deref().unwrap_or_default()
         ),
-        ..problem(Weight::Degraded, "", &mishap.message)
+        ..problem(Weight::Degraded, "", &event.message)
     };
     unfit.into_iter().chain(snapshot.mishaps.iter().map(of)).collect()
 }
 
-/// The firewall of this machine.
+/// Rules of this machine's firewall that drop adverts.
 fn barriers(instance: &Instance, found: &mut Vec<Problem>) {
     found.extend(instance.barriers.iter().map(|barrier| Problem {
         why: barrier.consequence.clone(),
@@ -164,7 +164,7 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
 }
 
 /// A member of a sync group that would preempt, while another member would not.
-fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
+fn blocked_preemption(instance: &Instance, found: &mut Vec<Problem>) {
     let (Some(group), Some(master)) = (&instance.group, &instance.master) else { return };
     let ours = instance.priority.effective;
     let theirs = master.priority.filter(|theirs| (1..ours).contains(theirs));
@@ -181,9 +181,9 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
     });
 }
 
-/// A member of a sync group that hears no master. Alone it would be a second MASTER, which is noticed; so it stays
-/// BACKUP, and its network is missed only when the group takes over.
-fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
+/// A member of a sync group that receives no adverts. On its own it would become a second MASTER, which is detected. In
+/// a group it stays BACKUP, so the broken network would show only when the group takes over.
+fn isolated_member(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let (Some(group), State::Backup, State::Master) =
         (&instance.group, instance.state, instance.wanted)
     else {
@@ -192,10 +192,10 @@ fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let now = snapshot.time;
     let heard_ago = instance.master.as_ref().and_then(|master| master.heard_ago);
     let silent = heard_ago.unwrap_or_else(|| instance.since.until(now));
-    // Members miss a master one after the other, and the group waits for the slowest.
+    // The members time out one after the other, and the group waits for the slowest.
     let members = snapshot.instances.iter().filter(|it| it.group == instance.group);
     let slowest = members.map(|it| it.master_down).fold(instance.master_down, f64::max);
-    // Rejected adverts are told of as such.
+    // Rejected adverts are reported separately.
     if silent <= slowest * 2.0 || !instance.rejected.is_empty() {
         return;
     }
@@ -212,13 +212,14 @@ fn before(now: Timestamp, seconds: f64) -> Option<Timestamp> {
     Some(Timestamp::from_micros(now.micros.saturating_sub((seconds * 1e6) as u64)))
 }
 
-/// What was put back or heard so long ago is forgotten, in seconds.
-const LATELY: f64 = 600.0;
+/// Repairs and adverts older than this many seconds are ignored.
+const RECENT_SECONDS: f64 = 600.0;
 
-/// Addresses, routes and rules that others remove.
-fn taken_away(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
-    let is_it = |record: &&Record| record.kind == REMOVED && record.time.until(now) < LATELY;
-    let mut events = instance.history.iter().filter(is_it);
+/// Addresses, routes and rules that other programs remove.
+fn removed_by_others(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
+    let is_removal =
+        |record: &&Record| record.kind == REMOVED && record.time.until(now) < RECENT_SECONDS;
+    let mut events = instance.history.iter().filter(is_removal);
     let Some(first) = events.next() else { return };
     let last = events.next_back().unwrap_or(first);
     let all = instance.addresses.iter().chain(&instance.routes).chain(&instance.rules);
@@ -268,16 +269,16 @@ fn flapping(tracker: &Tracker, now: Timestamp) -> Problem {
     }
 }
 
-/// Nodes of the same priority: whoever has the higher address wins. A BACKUP is silent, so its MASTER
-/// never hears that this was mended there: only adverts count that came lately, and under our present file.
-fn equals(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
+/// Nodes with the same priority, of which the higher address wins. A BACKUP sends no adverts, so the MASTER never
+/// learns of a fix there. Only recent adverts count, received under the current configuration.
+fn equal_priorities(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let own = instance.priority.base;
     if instance.settings.nopreempt || own != instance.priority.effective {
         return;
     }
-    let lately = snapshot.node.config_time.until(snapshot.time).min(LATELY);
+    let max_age = snapshot.node.config_time.until(snapshot.time).min(RECENT_SECONDS);
     let is_equal = |peer: &&Peer| {
-        peer.priority == Some(own) && peer.heard_ago.is_some_and(|ago| ago <= lately)
+        peer.priority == Some(own) && peer.heard_ago.is_some_and(|ago| ago <= max_age)
     };
     let Some(peer) = instance.peers.iter().find(is_equal) else { return };
     found.push(Problem {
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_waits_for_a_slower_one_is_not_cut_off() {
+    fn member_waiting_for_a_slower_one_is_not_reported() {
         let member = |wanted, master_down| Instance {
             group: Some("G".to_owned()),
             state: State::Backup,
@@ -330,10 +331,11 @@ mod tests {
         };
         let instances = vec![member(State::Master, 3.6), member(State::Backup, 9.6)];
         let mut snapshot = Snapshot { instances, ..Snapshot::default() };
-        for (seconds, is_told) in [(9, false), (20, true)] {
+        for (seconds, is_reported) in [(9, false), (20, true)] {
             snapshot.time = Timestamp::from_micros(seconds * 1_000_000);
-            let told = all(&snapshot).iter().any(|it| it.what.starts_with("receives no adverts"));
-            assert_eq!(told, is_told, "after {seconds} s");
+            let reported =
+                all(&snapshot).iter().any(|it| it.what.starts_with("receives no adverts"));
+            assert_eq!(reported, is_reported, "after {seconds} s");
         }
     }
 }

@@ -16,24 +16,24 @@ use inspect::configuration::{Checked, Texts};
 use inspect::{plan, terminal};
 use sorting::Arrange as _;
 
-use crate::cli::offline::FixOptions;
+use crate::arguments::offline::FixOptions;
 
-/// Exit status when there is something to write, and it was not.
+/// Exit status when there are fixes that were not written.
 const NOT_WRITTEN: u8 = 1;
-/// One change may show what another hid; so often is looked again.
-const ROUNDS: usize = 10;
-/// Unchanged lines round each difference.
+/// The maximum number of passes. One fix may reveal further findings.
+const MAX_PASSES: usize = 10;
+/// Unchanged lines around each difference.
 const CONTEXT: usize = 2;
 
-/// Shows and writes the changes. `Err`: the exit status if the check should not go on.
+/// Shows and writes the changes. `Err`: the exit status if the check should not continue.
 pub(super) fn run(
-    look: impl Fn() -> Vec<Checked>,
+    check_all: impl Fn() -> Vec<Checked>,
     texts: &Texts,
     options: FixOptions,
     colour: bool,
 ) -> Result<(), u8> {
-    let unfixed = look();
-    let originals = apply_fixes(&look, texts);
+    let unfixed = check_all();
+    let originals = apply_fixes(&check_all, texts);
     if originals.is_empty() {
         process::output::print("nothing to fix: no finding has a fix that is safe to apply\n\n");
         return Ok(());
@@ -47,7 +47,7 @@ pub(super) fn run(
                 &format!("{} will be saved as UTF-8 without a byte order mark\n\n", path.display());
         }
     }
-    shown += &effects(&unfixed, &look(), colour);
+    shown += &effects(&unfixed, &check_all(), colour);
     process::output::print(&shown);
     if options.dry_run {
         return Err(NOT_WRITTEN);
@@ -68,13 +68,16 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Applies what findings propose to the texts, not to the files. Returns the original of each that changed.
-fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathBuf, Arc<String>> {
+/// Applies the suggested fixes to the texts in memory. Returns the original of each text that changed.
+fn apply_fixes(
+    check_all: impl Fn() -> Vec<Checked>,
+    texts: &Texts,
+) -> BTreeMap<PathBuf, Arc<String>> {
     let mut originals = BTreeMap::new();
     let mut known: Vec<Vec<u8>> = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_PASSES {
         let mut plan = Plan::default();
-        for node in look() {
+        for node in check_all() {
             if let Some(file) = &node.failover {
                 plan.gather(&file.findings, &file.loaded.sources);
             }
@@ -87,12 +90,12 @@ fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathB
         }
         let mut changed = false;
         for (path, (before, edits)) in plan.files {
-            // Places are those of the text as it was understood: a file in Latin-1 or the like is left alone.
+            // Spans refer to the decoded text, so a file in another encoding, such as Latin-1, is skipped.
             if texts.text(&path).as_deref() != Some(before.as_bytes()) {
                 continue;
             }
             let after = apply(&before, edits);
-            // Two findings that undo each other would go on for ever.
+            // Two fixes that undo each other would loop forever.
             if known.contains(&after) {
                 continue;
             }
@@ -111,7 +114,7 @@ fn apply_fixes(look: impl Fn() -> Vec<Checked>, texts: &Texts) -> BTreeMap<PathB
 
 type Edit = (Range<usize>, String);
 
-/// Changes that do not touch each other, by file.
+/// Edits that do not overlap, by file.
 #[derive(Default)]
 struct Plan {
     files: BTreeMap<PathBuf, (Arc<String>, Vec<Edit>)>,
@@ -121,16 +124,16 @@ impl Plan {
     fn gather<L: Language>(&mut self, findings: &[Finding<L>], sources: &SourceMap) {
         for finding in findings.iter().filter(|finding| !finding.is_guess) {
             let edits: Vec<_> = finding.edits().collect();
-            // What a definition stands for may be right elsewhere.
+            // The text comes from a `$NAME` definition, which may be correct in its other uses.
             if edits.iter().any(|it| it.span.trail != TrailId::NONE) {
                 continue;
             }
-            let place = |edit: &findings::Suggestion| {
+            let locate = |edit: &findings::Suggestion| {
                 let range = edit.span.start as usize..edit.span.end as usize;
                 (sources.file(edit.span.file).path().to_owned(), (range, edit.replacement.clone()))
             };
-            let edits: Vec<(PathBuf, Edit)> = edits.iter().map(|it| place(it)).collect();
-            // All of them, or none.
+            let edits: Vec<(PathBuf, Edit)> = edits.iter().map(|it| locate(it)).collect();
+            // The edits of a finding are applied together or not at all.
             if edits.iter().any(|(path, edit)| self.collides(path, edit)) {
                 continue;
             }
@@ -170,7 +173,7 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
     out
 }
 
-/// What changes, with stars for passwords.
+/// The diff of a file, with passwords masked.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     let (before, after) = (shown::<diagnose::Both>(before), shown::<diagnose::Both>(after));
     let [old, new] = [&before, &after].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
@@ -193,7 +196,7 @@ fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     text.lines().map(paint).collect::<String>() + "\n"
 }
 
-/// What the changes mean for the daemon: it has ignored a misspelt line so far, and so may the other nodes.
+/// How the fixes change the daemon's behaviour: it has ignored a misspelt line so far, and other nodes may still do so.
 fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
     let mut out = String::new();
     for (before, after) in before.iter().zip(after) {
@@ -210,7 +213,7 @@ fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
     out
 }
 
-/// Asks, if there is somebody to ask.
+/// Asks for confirmation. Without a terminal, the answer is no.
 fn confirm() -> bool {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         eprintln!(
@@ -226,7 +229,7 @@ fn confirm() -> bool {
     read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
-/// Replaces a file at once; owner, mode and access control list stay.
+/// Replaces a file atomically, and keeps its owner, mode and access control list.
 fn write(path: &Path, before: &[u8], after: &[u8]) -> std::io::Result<()> {
     let other = |reason: &str| Err(std::io::Error::other(reason.to_owned()));
     let Ok(real) = path.canonicalize() else { return other("not a regular file") };
@@ -245,35 +248,38 @@ mod tests {
 
     use super::*;
 
-    /// What `--fix` makes of a keepalived.conf.
+    /// A keepalived.conf after `--fix`.
     fn fixed(text: &str) -> String {
         with_effects(text).0
     }
 
-    /// The same, and what it says of the effects.
+    /// The fixed text, and the report of its effects.
     fn with_effects(text: &str) -> (String, String) {
         let path = PathBuf::from("/k.conf");
         let texts = Texts::default();
         texts.keep(&path, text.into());
         let node = Node { failover: Some(path.clone()), ..Node::default() };
         let scope = Scope { elsewhere: true, config_id: Some("n1"), for_reload: false };
-        let look = || vec![check(&node, &texts, &scope)];
-        let before = look();
-        apply_fixes(look, &texts);
-        (String::from_utf8(texts.text(&path).unwrap()).unwrap(), effects(&before, &look(), false))
+        let check_all = || vec![check(&node, &texts, &scope)];
+        let before = check_all();
+        apply_fixes(check_all, &texts);
+        (
+            String::from_utf8(texts.text(&path).unwrap()).unwrap(),
+            effects(&before, &check_all(), false),
+        )
     }
 
     #[test]
-    fn a_line_that_begins_to_count_is_told() {
+    fn fix_that_changes_behaviour_is_reported() {
         let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 51\n authentication {\n \
                     auth_type PASS\n auth_pass x\n }\n virtual_ipaddress {\n 192.0.2.9\n }\n}\n";
         assert_eq!(with_effects(text).1, "");
-        let told = with_effects(&text.replace("PASS", "pass")).1;
-        assert!(told.contains("! vrrp_instance V: authentication changes"), "{told}");
+        let report = with_effects(&text.replace("PASS", "pass")).1;
+        assert!(report.contains("! vrrp_instance V: authentication changes"), "{report}");
     }
 
     #[test]
-    fn words_change_and_everything_else_stays() {
+    fn fix_keeps_comments_and_layout() {
         let text = "# lb1\nvrrp_instance  V {   ! the web\n\tinterface eth0\n    virtual_router_id 51\n  \
                     prioritty 150 # high\n    virtual_ipaddress {\n        192.0.2.9   # www\n    }\n}\n";
         let expected = text.replace("prioritty", "priority").replace("192.0.2.9", "192.0.2.9/32");
@@ -282,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_brings_to_light_is_mended_too() {
+    fn finding_revealed_by_a_fix_is_fixed_too() {
         let text = "vrrp_instance V {\n\u{a0}\u{a0}interface eth0\n\u{a0} virtual_router_id 51\n\u{a0}\u{a0}\
                     prioritty 150\n virtual_ipaddress {\n\u{a0}192.0.2.9\n }\n}\n";
         let expected = "vrrp_instance V {\n  interface eth0\n  virtual_router_id 51\n  priority 150\n \
@@ -306,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_are_left_alone() {
+    fn definitions_are_not_changed() {
         let text = "$VIP=192.0.2.9\nvrrp_instance V {\n interface eth0\n virtual_router_id 51\n \
                     virtual_ipaddress {\n $VIP\n }\n}\n";
         assert_eq!(fixed(text), text);
@@ -320,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_touch_each_other_wait_for_the_next_round() {
+    fn overlapping_edits_wait_for_the_next_pass() {
         let mut plan = Plan::default();
         let path = Path::new("/k.conf");
         plan.files.insert(path.into(), (Arc::default(), vec![(5..9, "x".into())]));

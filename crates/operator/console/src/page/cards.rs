@@ -9,7 +9,7 @@ use sorting::Arrange as _;
 
 use crate::drift;
 
-/// A problem, and the nodes that have it. None: it is one of the group.
+/// A problem, and the nodes that report it. Without nodes, it concerns the whole group.
 pub(super) struct Card<'a> {
     pub(super) problem: Problem,
     pub(super) by: Vec<&'a str>,
@@ -31,7 +31,7 @@ pub(super) fn of(group: &Nodes) -> Vec<Card<'_>> {
     cards
 }
 
-/// What several nodes report is one card.
+/// Adds a node's problem. The same problem on several nodes has one card.
 fn add<'a>(cards: &mut Vec<Card<'a>>, problem: &Problem, node: &'a str) {
     let is_same = |it: &&mut Card<'_>| {
         (&it.problem.subject, &it.problem.what) == (&problem.subject, &problem.what)
@@ -49,9 +49,10 @@ fn add<'a>(cards: &mut Vec<Card<'a>>, problem: &Problem, node: &'a str) {
 /// The other nodes report by address that this one's adverts have stopped. If its API is unreachable too, that is one
 /// failure. If it is in FAULT, its own card has the cause.
 fn merge_silence(cards: &mut Vec<Card<'_>>, node: &Node) {
-    let is_its = |address: IpAddr| node.address == Some(address) || node.sources.contains(&address);
+    let is_node_address =
+        |address: IpAddr| node.address == Some(address) || node.sources.contains(&address);
     let is_silence =
-        |it: &Problem| it.kind == Some(Kind::SilentNode) && it.peer.is_some_and(is_its);
+        |it: &Problem| it.kind == Some(Kind::SilentNode) && it.peer.is_some_and(is_node_address);
     if node.silent.is_none() {
         let is_in_fault = |name: &str| {
             node.routers.iter().any(|it| it.name == name && it.state == Some(State::Fault))

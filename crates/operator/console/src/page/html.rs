@@ -3,8 +3,8 @@
 
 use std::fmt::{self, Display, Write};
 
-/// Appends a text with values in the place of `{}`. The text is ours and goes as it is, the values are
-/// escaped. (`concat!` forbids `{name}` in the text, which would not be.)
+/// Appends formatted text. The literal is written as it is, and the values are escaped. `concat!` rules out inline
+/// `{name}` arguments, which would not be escaped.
 macro_rules! put {
     ($out:expr, $text:literal $(, $value:expr)* $(,)?) => {{
         use std::fmt::Write as _;
@@ -48,8 +48,8 @@ pub(crate) struct Id<'a>(pub(crate) &'a str);
 
 impl Display for Id<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.split_whitespace().enumerate().try_for_each(|(place, word)| {
-            if place > 0 {
+        self.0.split_whitespace().enumerate().try_for_each(|(index, word)| {
+            if index > 0 {
                 f.write_char('_')?;
             }
             f.write_str(word)
@@ -71,18 +71,7 @@ impl Display for Encoded<'_> {
     }
 }
 
-/// A server's name as people write it: `198.51.100.1:80` for `[198.51.100.1]:tcp:80`.
-pub fn plain(name: &str) -> String {
-    if let Some((server, of)) = name.split_once(" of ") {
-        return format!("{} of {}", plain(server), plain(of));
-    }
-    let parts = name.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
-    let Some((address, rest)) = parts else { return name.to_owned() };
-    let port = rest.rsplit(':').next().unwrap_or(rest);
-    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
-}
-
-/// Seconds as people say them: `12 s`, `4 min`, `5 h 58 min`, `3 d 4 h`.
+/// Seconds in readable form: `12 s`, `4 min`, `5 h 58 min`, `3 d 4 h`.
 pub(crate) struct Span(pub(crate) f64);
 
 impl Display for Span {
@@ -153,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_cannot_bring_markup() {
+    fn values_cannot_inject_markup() {
         let (mut out, name) = (String::new(), r#"<script>"&'"#);
         put!(out, "<b title=\"{}\">{}</b>", name, format_args!("{}1", name));
         let escaped = "&lt;script&gt;&quot;&amp;&#39;";
@@ -164,20 +153,6 @@ mod tests {
     fn names_fit_into_ids_and_urls() {
         assert_eq!(Id("FWM 3").to_string(), "FWM_3");
         assert_eq!(Encoded("[::1]:80/ä").to_string(), "%5B%3A%3A1%5D%3A80%2F%C3%A4");
-    }
-
-    #[test]
-    fn servers_have_the_names_that_people_use() {
-        for (name, text) in [
-            ("[198.51.100.1]:tcp:80", "198.51.100.1:80"),
-            ("[2001:db8::1]:udp:53", "[2001:db8::1]:53"),
-            ("[farm]:tcp:80", "farm:80"),
-            ("FWM 3", "FWM 3"),
-            ("[10.0.0.2]:tcp:80 of FWM 3", "10.0.0.2:80 of FWM 3"),
-            ("web.example.com:80", "web.example.com:80"),
-        ] {
-            assert_eq!(plain(name), text);
-        }
     }
 
     #[test]

@@ -8,28 +8,29 @@ use control::proxy::ProxyStatus;
 use control::{Timestamp, proxy};
 use sorting::Arrange as _;
 
-use super::html::{Id, Short, Span, plain, put};
+use super::html::{Id, Short, Span, put};
 use super::{PageParams, View};
 use crate::problems;
+use crate::server_name::plain;
 
-/// With more services than this, those that are well are folded.
-const FEW: usize = 24;
+/// With more services than this, the healthy ones are folded.
+const FOLD_THRESHOLD: usize = 24;
 /// With more frontends than this, those that are open are folded.
 const FRONTENDS: usize = 6;
-/// Number of servers of a service that are shown without being asked for; also of squares.
+/// Number of servers per service that are shown by default, and the maximum number of squares.
 const SERVERS: usize = 48;
-/// Number of servers that are shown at all: search finds the others.
-const MOST: usize = 500;
+/// Maximum number of servers on the page. The search finds the others.
+const MAX_SERVERS: usize = 500;
 
-/// Something with servers.
+/// A backend or a virtual server.
 struct Service<'a> {
-    /// As in commands and logs.
+    /// The name as in commands and logs.
     name: &'a str,
     /// `backend`, `virtual server`
     kind: &'static str,
-    /// Why it does not serve.
+    /// Why it is down.
     down: Option<&'a str>,
-    /// Connections or sessions now.
+    /// Open connections or sessions.
     open: u64,
     servers: Vec<Server<'a>>,
 }
@@ -37,8 +38,8 @@ struct Service<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Up,
-    /// An operator wants it so.
-    Resting,
+    /// Drained or disabled on purpose.
+    OutOfService,
     Unknown,
     Down,
 }
@@ -50,7 +51,7 @@ struct Server<'a> {
     /// The state's name.
     word: String,
     since: Option<Timestamp>,
-    /// Why it is not up; empty if its overrides say that.
+    /// Why it is not up; empty if its overrides explain that.
     cause: Cow<'a, str>,
     /// It was drained or put into maintenance at run time, and not by an override.
     is_withdrawn: bool,
@@ -58,7 +59,6 @@ struct Server<'a> {
     open: u64,
     /// Whether it belongs to IPVS.
     is_real: bool,
-    /// `None` if it has none.
     overrides: Option<&'a Effect>,
 }
 
@@ -109,11 +109,11 @@ impl<'a> Service<'a> {
         self.servers.iter().filter(|server| server.is_withdrawn).count()
     }
 
-    fn is_found(&self, asked: &PageParams) -> bool {
-        asked.finds([self.name, &plain(self.name)])
+    fn is_found(&self, params: &PageParams) -> bool {
+        params.matches([self.name, &plain(self.name)])
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.down.is_none() && self.count(Condition::Down) == 0
     }
 }
@@ -121,9 +121,11 @@ impl<'a> Service<'a> {
 impl<'a> Server<'a> {
     fn of_real(server: &'a RealServer, overrides: Option<&'a Effect>) -> Self {
         let (condition, word) = match (server.order, server.state) {
-            (Some(Override::Drain { finished: true, .. }), _) => (Condition::Resting, "DRAINED"),
-            (Some(Override::Drain { .. }), _) => (Condition::Resting, "DRAINING"),
-            (Some(Override::Disable), _) => (Condition::Resting, "DISABLED"),
+            (Some(Override::Drain { finished: true, .. }), _) => {
+                (Condition::OutOfService, "DRAINED")
+            }
+            (Some(Override::Drain { .. }), _) => (Condition::OutOfService, "DRAINING"),
+            (Some(Override::Disable), _) => (Condition::OutOfService, "DISABLED"),
             (_, Health::Up) => (Condition::Up, "UP"),
             (_, Health::Unknown) => (Condition::Unknown, "UNKNOWN"),
             (_, Health::Down) => (Condition::Down, "DOWN"),
@@ -134,7 +136,7 @@ impl<'a> Server<'a> {
             condition,
             word: word.to_owned(),
             since: Some(server.ordered.unwrap_or(server.since)),
-            // A check that passes is not why it rests.
+            // A passing check is not the reason why a server is out of service.
             cause: if server.state == Health::Up { "" } else { &server.cause }.into(),
             is_withdrawn: false,
             weight: server.weight.effective.into(),
@@ -147,7 +149,7 @@ impl<'a> Server<'a> {
     fn of_proxy(server: &'a proxy::Server, now: Timestamp) -> Self {
         let condition = match server.state.split(' ').next().unwrap_or_default() {
             "DOWN" => Condition::Down,
-            "MAINT" | "DRAIN" | "NOLB" => Condition::Resting,
+            "MAINT" | "DRAIN" | "NOLB" => Condition::OutOfService,
             _ => Condition::Up,
         };
         let withdrawal = problems::withdrawal(server);
@@ -167,8 +169,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    fn is_found(&self, asked: &PageParams) -> bool {
-        asked.finds([self.name, &self.address, &plain(self.name)])
+    fn is_found(&self, params: &PageParams) -> bool {
+        params.matches([self.name, &self.address, &plain(self.name)])
     }
 }
 
@@ -191,17 +193,19 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
         <input id=\"q\" name=\"q\" type=\"search\" placeholder=\"Search {} servers\" value=\"{}\" autocomplete=\"off\"></form></header>\n",
         view.here(),
         servers,
-        view.asked.search
+        view.params.search
     );
     status.proxies.iter().for_each(|proxy| frontends(out, view, proxy));
-    let few = services.len() <= FEW || view.asked.all;
-    let is_searching = !view.asked.search.is_empty();
+    let shows_all = services.len() <= FOLD_THRESHOLD || view.params.all;
+    let is_searching = !view.params.search.is_empty();
     let wanted = |service: &&Service<'_>| match is_searching {
         true => {
-            service.is_found(&view.asked)
-                || service.servers.iter().any(|server| server.is_found(&view.asked))
+            service.is_found(&view.params)
+                || service.servers.iter().any(|server| server.is_found(&view.params))
         }
-        false => few || !service.is_well() || service.overridden() + service.withdrawn() > 0,
+        false => {
+            shows_all || !service.is_healthy() || service.overridden() + service.withdrawn() > 0
+        }
     };
     let shown: Vec<_> = services.iter().filter(wanted).collect();
     if !shown.is_empty() {
@@ -209,13 +213,13 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             "<p class=\"labels\" aria-hidden=\"true\"><span></span><span></span><span>servers up</span><span>open</span></p>\n",
         );
     }
-    let mut left = MOST;
+    let mut left = MAX_SERVERS;
     for service in &shown {
         self::service(out, view, service, shown.len() == 1, &mut left);
     }
     let folded = services.len() - shown.len();
     if is_searching {
-        let all = PageParams { search: String::new(), ..view.asked.clone() };
+        let all = PageParams { search: String::new(), ..view.params.clone() };
         let what = if shown.is_empty() { "No matches." } else { "" };
         put!(
             out,
@@ -224,7 +228,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             all.address()
         );
     } else if folded > 0 {
-        let all = PageParams { all: true, ..view.asked.clone() };
+        let all = PageParams { all: true, ..view.params.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -238,9 +242,9 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
 }
 
 fn frontends(out: &mut String, view: &View<'_>, proxy: &ProxyStatus) {
-    let is_wanted = |it: &&proxy::Frontend| match view.asked.search.is_empty() {
-        true => proxy.frontends.len() <= FRONTENDS || view.asked.all || it.state != "OPEN",
-        false => view.asked.finds([it.name.as_str()]),
+    let is_wanted = |it: &&proxy::Frontend| match view.params.search.is_empty() {
+        true => proxy.frontends.len() <= FRONTENDS || view.params.all || it.state != "OPEN",
+        false => view.params.matches([it.name.as_str()]),
     };
     let shown: Vec<_> = proxy.frontends.iter().filter(is_wanted).collect();
     out.push_str("<ul class=\"frontends\">\n");
@@ -257,8 +261,8 @@ fn frontends(out: &mut String, view: &View<'_>, proxy: &ProxyStatus) {
         );
     }
     let folded = proxy.frontends.len() - shown.len();
-    if folded > 0 && view.asked.search.is_empty() {
-        let all = PageParams { all: true, ..view.asked.clone() };
+    if folded > 0 && view.params.search.is_empty() {
+        let all = PageParams { all: true, ..view.params.clone() };
         let more = if shown.is_empty() { "" } else { "more " };
         put!(
             out,
@@ -279,19 +283,19 @@ fn service(
     left: &mut usize,
 ) {
     let up = service.count(Condition::Up);
-    let class = match (service.down, service.is_well()) {
+    let class = match (service.down, service.is_healthy()) {
         (Some(_), _) => "bad",
         (None, false) => "warn",
         (None, true) => "",
     };
-    let is_searching = !view.asked.search.is_empty();
+    let is_searching = !view.params.search.is_empty();
     let count = |count, what| if count == 0 { String::new() } else { format!(", {count} {what}") };
-    // What the reader searches is open, unless only the name of many services has it.
-    let is_open = is_searching && (is_only || !service.is_found(&view.asked));
+    // Search results are expanded, unless several services match by name.
+    let is_open = is_searching && (is_only || !service.is_found(&view.params));
     put!(
         out,
         "<details id=\"{}-{}\" class=\"{}\"{}><summary><span class=\"name\"><b>{}</b> <small>{}{}</small></span>",
-        // Another element: what the reader has closed stays closed otherwise.
+        // A different id makes it a new element; otherwise one that the user has collapsed would stay collapsed.
         if is_open { "f" } else { "s" },
         Id(service.name),
         class,
@@ -321,9 +325,9 @@ fn squares(out: &mut String, service: &Service<'_>) {
     let all = service.servers.len();
     if all > SERVERS {
         let share = |condition| service.count(condition) as f64 / all as f64 * 100.0;
-        // One of thousands has to be seen.
-        let least = if service.count(Condition::Down) > 0 { 4.0 } else { 0.0 };
-        let (up, down) = (share(Condition::Up), share(Condition::Down).max(least));
+        // One failed server among thousands must be visible.
+        let minimum = if service.count(Condition::Down) > 0 { 4.0 } else { 0.0 };
+        let (up, down) = (share(Condition::Up), share(Condition::Down).max(minimum));
         put!(
             out,
             "<svg class=\"servers\" height=\"12\" aria-hidden=\"true\"><rect class=\"resting\" width=\"100%\" y=\"4\" height=\"4\"/>\
@@ -335,19 +339,19 @@ fn squares(out: &mut String, service: &Service<'_>) {
         return;
     }
     out.push_str("<svg class=\"servers\" height=\"12\" aria-hidden=\"true\">");
-    // A few have a size of their own, many share the width.
+    // A few squares have a fixed size; many share the width.
     let (unit, pitch) = if all > 8 { ("%", 100.0 / all as f64) } else { ("", 8.0) };
-    for (place, server) in service.servers.iter().enumerate() {
+    for (index, server) in service.servers.iter().enumerate() {
         let (class, y, height) = match server.condition {
             Condition::Up => ("up", 4, 4),
-            Condition::Resting | Condition::Unknown => ("resting", 4, 4),
+            Condition::OutOfService | Condition::Unknown => ("resting", 4, 4),
             Condition::Down => ("down", 0, 12),
         };
         put!(
             out,
             "<rect class=\"{}\" x=\"{}{}\" width=\"{}{}\" y=\"{}\" height=\"{}\"/>",
             class,
-            format_args!("{:.1}", place as f64 * pitch),
+            format_args!("{:.1}", index as f64 * pitch),
             unit,
             format_args!("{:.1}", pitch * 0.75),
             unit,
@@ -359,12 +363,12 @@ fn squares(out: &mut String, service: &Service<'_>) {
 }
 
 fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut usize) {
-    let is_searching = !view.asked.search.is_empty();
-    let few = service.servers.len() <= SERVERS;
-    let is_found = service.is_found(&view.asked);
+    let is_searching = !view.params.search.is_empty();
+    let shows_all = service.servers.len() <= SERVERS;
+    let is_found = service.is_found(&view.params);
     let wanted = |server: &&Server<'_>| match is_searching {
-        true => is_found || server.is_found(&view.asked),
-        false => few || server.condition != Condition::Up || server.overrides.is_some(),
+        true => is_found || server.is_found(&view.params),
+        false => shows_all || server.condition != Condition::Up || server.overrides.is_some(),
     };
     let mut shown: Vec<_> = service.servers.iter().filter(wanted).collect();
     shown.arrange_by_key(|server| std::cmp::Reverse(server.condition as u8));
@@ -378,8 +382,8 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
         out.push_str("</tbody></table>\n");
     }
     let folded = service.servers.len() - shown.len();
-    let all = PageParams { search: plain(service.name), ..view.asked.clone() };
-    if folded > 0 && all.search == view.asked.search {
+    let all = PageParams { search: plain(service.name), ..view.params.clone() };
+    if folded > 0 && all.search == view.params.search {
         put!(out, "<p class=\"more\">{} more: use the search to find them.</p>\n", folded);
     } else if folded > 0 {
         put!(
@@ -394,7 +398,7 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
 fn server(out: &mut String, view: &View<'_>, service: &Service<'_>, server: &Server<'_>) {
     let class = match server.condition {
         Condition::Up => "up",
-        Condition::Resting | Condition::Unknown => "resting",
+        Condition::OutOfService | Condition::Unknown => "resting",
         Condition::Down => "down",
     };
     put!(
@@ -429,7 +433,7 @@ fn server(out: &mut String, view: &View<'_>, service: &Service<'_>, server: &Ser
 
 /// Opens [`DIALOG`].
 fn button(out: &mut String, service: &Service<'_>, server: &Server<'_>) {
-    let verb = if server.condition == Condition::Resting { "enable" } else { "drain" };
+    let verb = if server.condition == Condition::OutOfService { "enable" } else { "drain" };
     put!(out, "<td><button type=\"button\" data-verb=\"{}\"", verb);
     if server.is_real {
         let label = plain(&format!("{} of {}", server.name, service.name));

@@ -33,7 +33,7 @@ pub(super) fn status(out: &mut String, snapshot: &Snapshot) {
     }
 }
 
-/// What somebody should know, one sentence each.
+/// The problems of an announcement, one sentence each.
 fn attention(of: &Announcement) -> Vec<String> {
     let mut out = Vec::new();
     if let Some(reason) = &of.unheard {
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_no_router_hears_says_so() {
+    fn unadvertised_announcement_is_reported() {
         let web = Announcement {
             name: "web".into(),
             state: Reach::Announced,

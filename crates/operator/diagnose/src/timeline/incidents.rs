@@ -7,31 +7,30 @@ use control::{Severity, Timestamp};
 
 use super::{Incident, Moment};
 
-/// A longer silence ends an incident, in microseconds: a router waits for up to four seconds before it
-/// takes over.
-const SILENCE: u64 = 5_000_000;
-/// The longest incident, in microseconds: something that goes on and on is told again.
-const LONGEST: u64 = 60_000_000;
-/// After this silence a new cause begins an incident of its own, in microseconds.
-const SETTLED: u64 = 1_500_000;
+/// A longer gap ends an incident, in microseconds. A router waits for up to four seconds before it takes over.
+const MAX_GAP: u64 = 5_000_000;
+/// The longest incident, in microseconds. Events that continue start a new one.
+const MAX_DURATION: u64 = 60_000_000;
+/// After a gap of this length a new cause starts its own incident, in microseconds.
+const NEW_CAUSE_GAP: u64 = 1_500_000;
 
-/// Of events of one kind that come from one role, so many are in an incident.
+/// Maximum number of events of one kind and role in an incident.
 const MAX_SHOWN: usize = 8;
 
 /// How likely an event is to have caused others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// Somebody or something from outside did it.
+    /// An operator's command or an external event.
     Cause,
-    /// The network or other nodes show it.
-    Sign,
-    /// It follows from others.
+    /// Something observed on the network or on other nodes.
+    Symptom,
+    /// A result of other events.
     Consequence,
 }
 
 fn rank(moment: &Moment) -> Rank {
     match moment.event.kind.as_str() {
-        // The balancer tells of the check as well; a proxy says both in one event.
+        // The balancer has a separate event for the check; a proxy reports both in one event.
         "server-up" | "server-down" if moment.role == PROXY => Rank::Cause,
         "order" | "reloaded" | "reload-refused" | "died" | "cut-off" | "orphaned" | "stopping"
         | "upgraded" | "clock-set" | "stood-still" | "tracker-down" | "tracker-up"
@@ -47,11 +46,11 @@ fn rank(moment: &Moment) -> Rank {
         | "sorry-server-in" | "sorry-server-out" | "pool-added" | "pool-removed" | "backend-up"
         | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed"
         | "handover-ended" | "master-watched" => Rank::Consequence,
-        _ => Rank::Sign,
+        _ => Rank::Symptom,
     }
 }
 
-/// Groups events, which are in the order of time.
+/// Groups events, which must be sorted by time.
 pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
     let mut incidents: Vec<Incident> = Vec::new();
     for moment in moments {
@@ -62,33 +61,34 @@ pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
     }
     for incident in &mut incidents {
         let causes = incident.events.iter().enumerate();
-        let first = causes.min_by_key(|(place, moment)| (rank(moment), *place));
-        let first = first.map_or(0, |(place, _)| place);
+        let first = causes.min_by_key(|(index, moment)| (rank(moment), *index));
+        let first = first.map_or(0, |(index, _)| index);
         incident.events[..=first].rotate_right(1);
     }
     fold(incidents)
 }
 
-/// The same incident again within this time is told once, in microseconds.
-const AGAIN: u64 = 600_000_000;
-/// What comes and goes are two incidents in turn, or three.
-const IN_TURN: usize = 3;
+/// An incident that repeats within this time is reported once, in microseconds.
+const REPEAT_WINDOW: u64 = 600_000_000;
+/// Number of earlier incidents that are searched for a repetition: flapping alternates between two or three.
+const LOOKBACK: usize = 3;
 
-/// Joins incidents that are the same.
+/// Merges repetitions of an incident.
 fn fold(all: Vec<Incident>) -> Vec<Incident> {
     let mut folded: Vec<(BTreeSet<String>, Incident)> = Vec::new();
     for incident in all {
-        let says: BTreeSet<String> = incident.events.iter().map(Moment::gist).collect();
-        let near = folded.len().saturating_sub(IN_TURN);
+        let keys: BTreeSet<String> = incident.events.iter().map(Moment::repeat_key).collect();
+        let near = folded.len().saturating_sub(LOOKBACK);
         let same = folded[near..].iter_mut().find(|(known, before)| {
-            *known == says && incident.begin().micros.saturating_sub(before.end().micros) <= AGAIN
+            *known == keys
+                && incident.start().micros.saturating_sub(before.end().micros) <= REPEAT_WINDOW
         });
         match same {
             Some((_, before)) => {
                 before.again += 1;
                 before.last = Some(incident.end());
             }
-            None => folded.push((says, incident)),
+            None => folded.push((keys, incident)),
         }
     }
     folded.into_iter().map(|(_, incident)| incident).collect()
@@ -96,45 +96,45 @@ fn fold(all: Vec<Incident>) -> Vec<Incident> {
 
 fn belongs(events: &[Moment], next: &Moment) -> bool {
     let (Some(first), Some(last)) = (events.first(), events.last()) else { return false };
-    let silence = next.at.micros.saturating_sub(last.at.micros);
-    let lasting = next.at.micros.saturating_sub(first.at.micros);
+    let gap = next.at.micros.saturating_sub(last.at.micros);
+    let duration = next.at.micros.saturating_sub(first.at.micros);
     let is_new_cause = rank(next) == Rank::Cause
-        && silence > SETTLED
+        && gap > NEW_CAUSE_GAP
         && events.iter().any(|moment| rank(moment) == Rank::Consequence);
-    silence <= SILENCE && lasting <= LONGEST && !is_new_cause
+    gap <= MAX_GAP && duration <= MAX_DURATION && !is_new_cause
 }
 
 impl Moment {
-    /// What it says, without what differs each time: all numbers, unless somebody ordered them.
-    pub(super) fn gist(&self) -> String {
+    /// A key for detecting repetitions: the event's text without numbers, except in commands and reloads.
+    pub(super) fn repeat_key(&self) -> String {
         let event = &self.event;
-        let mut text = format!("{} {}", event.kind, self.words());
+        let mut text = format!("{} {}", event.kind, self.description());
         if !matches!(event.kind.as_str(), "order" | "reloaded" | "reload-refused") {
             text.retain(|c| !c.is_ascii_digit());
         }
-        // Nodes, instances and servers are often told apart by a number only.
+        // The names of nodes, instances and servers often differ only by a number.
         format!("{} {text} {}", self.node, event.subject.as_deref().unwrap_or_default())
     }
 }
 
 impl Incident {
-    fn begin(&self) -> Timestamp {
+    fn start(&self) -> Timestamp {
         self.events.iter().map(|moment| moment.at).min().unwrap_or_default()
     }
 
-    /// When the last event of it happened, the last time.
+    /// The time of the last event of its last repetition.
     fn end(&self) -> Timestamp {
         let last = self.events.iter().map(|moment| moment.at).max();
         self.last.or(last).unwrap_or_default()
     }
 
-    /// Leaves out what only repeats others: of many events of one kind the first ones stay, and those about
-    /// `name`. Transitions of virtual routers always do.
+    /// Omits repetitive events. Of many events of one kind, keeps the first ones and those about `name`. Transitions of
+    /// virtual routers are always kept.
     pub(super) fn shorten(&mut self, name: Option<&str>) {
-        let mut told: HashMap<(String, String, String), usize> = HashMap::new();
+        let mut counts: HashMap<(String, String, String), usize> = HashMap::new();
         let before = self.events.len();
         self.events.retain(|Moment { node, role, event, .. }| {
-            let count = told.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
+            let count = counts.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
             *count += 1;
             *count <= MAX_SHOWN
                 || event.kind == "transition"
@@ -143,7 +143,7 @@ impl Incident {
         self.alike = before - self.events.len();
     }
 
-    /// The worst of its events.
+    /// The highest severity of its events.
     pub fn severity(&self) -> Severity {
         self.events.iter().map(|moment| moment.event.severity).max().unwrap_or(Severity::Info)
     }
