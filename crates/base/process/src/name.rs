@@ -16,25 +16,25 @@ pub fn path() -> &'static OsStr {
     &PATH
 }
 
-/// That name, without folders.
+/// The file name of [`path`].
 pub fn name() -> String {
     Path::new(path()).file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Hides the process from `killall`, `pgrep` and `pidof`: checks take the name for proof that clients are served.
+/// Hides the process from `killall`, `pgrep` and `pidof`, because health checks take the name as proof that it serves.
 pub fn hide() {
     sys::process::set_first_argument(&path().as_bytes().to_ascii_uppercase());
     sys::process::set_name(STARTING);
 }
 
-/// Gives the process its name.
+/// Restores the name after [`hide`].
 pub fn show() {
-    // First: process trackers look again when the name changes.
+    // Set the argument first: process trackers reread it when the name changes.
     sys::process::set_first_argument(path().as_bytes());
     sys::process::set_name(&name());
 }
 
-/// The program that a name stands for: the first one that it mentions.
+/// The program that a name imitates: `haproxy` or `keepalived`, whichever comes first in it.
 pub fn original(name: &str) -> Option<&'static str> {
     let places = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));
     places.into_iter().flatten().min().map(|(_, original)| original)

@@ -5,13 +5,13 @@ use std::io::Write;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether this command uses colours. If not, a colour in its output comes from outside.
+/// Whether this command uses colours. If not, any colour sequence in its output comes from untrusted text.
 static USES_COLOURS: AtomicBool = AtomicBool::new(false);
 
 /// Standard output after [`reserve`].
 static RESERVED: OnceLock<Option<File>> = OnceLock::new();
 
-/// Keeps standard output for [`print()`]: what scripts in Lua write there must not get into a document for programs.
+/// Reserves standard output for [`print()`], so that the output of Lua scripts cannot corrupt a JSON document.
 pub fn reserve() {
     RESERVED.get_or_init(|| sys::terminal::take_output().ok());
 }
@@ -31,14 +31,14 @@ pub fn print(text: &str) -> u8 {
     }
 }
 
-/// Lets our colours pass [`harmless`] from now on if `colours` is true. Returns `colours`.
+/// If `colours` is true, [`harmless`] keeps this program's colour sequences from now on. Returns `colours`.
 pub fn allow_colours(colours: bool) -> bool {
     USES_COLOURS.fetch_or(colours, Ordering::Relaxed);
     colours
 }
 
-/// The text without control characters, which may come from a server, another node or a file. Line ends, tabs and
-/// the colours that we use stay. The others are written as in JSON, so that a document keeps its meaning.
+/// Escapes control characters, which may come from a server, another node or a file. Line ends, tabs and this program's
+/// colours are kept. The escapes are JSON's, so a JSON document keeps its meaning.
 pub fn harmless(text: &str) -> String {
     without_controls(text, USES_COLOURS.load(Ordering::Relaxed))
 }
@@ -60,7 +60,7 @@ fn without_controls(text: &str, keeps_colours: bool) -> String {
     out
 }
 
-/// Whether a text begins with a colour sequence that we use. None of them hides text.
+/// Whether a text starts with one of this program's colour sequences. None of them hides text.
 fn begins_with_colour(text: &[u8]) -> bool {
     let Some(rest) = text.strip_prefix(b"\x1b[") else { return false };
     let rest = rest.strip_prefix(b"1;").unwrap_or(rest);

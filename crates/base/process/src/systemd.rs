@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// How long the service manager may take to hear us. One that stands still must not hold up who restarts what
-/// has died.
+/// The timeout for sending a notification. A hung service manager must not delay the restart of a dead child.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for what is not important.
+/// The timeout for status texts, which may be lost.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// The daemon works.
+/// Reports that the daemon is ready.
 pub fn ready() {
     tell(&[NotifyState::Ready], SEND_TIMEOUT);
 }
@@ -25,7 +24,7 @@ pub fn ready_with_status(text: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(text)], SEND_TIMEOUT);
 }
 
-/// A reload starts; [`ready`] ends it.
+/// Reports the start of a reload; [`ready`] reports its end.
 pub fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(stamp) => tell(&[NotifyState::Reloading, stamp], SEND_TIMEOUT),
@@ -33,12 +32,12 @@ pub fn reloading() {
     }
 }
 
-/// The daemon ends.
+/// Reports that the daemon is stopping.
 pub fn stopping() {
     tell(&[NotifyState::Stopping], SEND_TIMEOUT);
 }
 
-/// One line for `systemctl status`.
+/// Sets the line that `systemctl status` shows.
 pub fn status(text: &str) {
     tell(&[NotifyState::Status(text)], STATUS_TIMEOUT);
 }
@@ -51,7 +50,7 @@ fn tell(states: &[NotifyState<'_>], timeout: Duration) {
     }
 }
 
-/// Sends a message to a socket with a path, or with an abstract name behind an `@`.
+/// Sends a message to a socket path, or to an abstract name with the prefix `@`.
 fn send(to: &OsStr, text: &str, timeout: Duration) -> io::Result<()> {
     let address = match to.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -71,7 +70,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
-        // Its queue has an end.
+        // Fill the socket's queue. Sending must then time out instead of blocking.
         while send(path.as_os_str(), "READY=1\n", STATUS_TIMEOUT).is_ok() {}
         let mut heard = [0; 100];
         let length = manager.recv(&mut heard).unwrap();

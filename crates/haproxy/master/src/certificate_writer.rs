@@ -248,9 +248,6 @@ impl WriterClient {
 
     /// Starts a certificate writer for a configuration. Call this before dropping privileges. With `has_journal`, the
     /// child writes the journal too. Also returns a channel for events.
-    ///
-    /// # Errors
-    /// The child cannot be started.
     pub(super) fn start(
         config: &Config,
         options: &Options,

@@ -1,5 +1,5 @@
-//! Notices that an address has left the machine, whoever removed it. The clients that were connected to it cannot reach
-//! the proxy any more, and their server connections would stay open until a timeout.
+//! Detects that an address has left the machine, whichever process removed it. Its clients cannot reach the proxy any
+//! more, and their server connections would stay open until a timeout.
 //!
 //! An address is lost when it was on an interface and has then been on none for [`GRACE`]. An address that only moves
 //! to another interface, or was never on this machine (transparent proxying), is not lost. Neither is one that the
@@ -25,10 +25,7 @@ pub(super) struct AddressWatch {
 }
 
 impl AddressWatch {
-    /// Starts to watch.
-    ///
-    /// # Errors
-    /// Netlink is not available.
+    /// Subscribes to address changes, and reads the current addresses.
     pub(super) fn open() -> Result<Self, KernelError> {
         let monitor = Monitor::with(Groups::ADDRESSES, ReceiveBuffer::default())?;
         Ok(Self { monitor, addresses: Addresses { known: dump()?, ..Addresses::default() } })
@@ -39,7 +36,8 @@ impl AddressWatch {
         self.addresses.next_check
     }
 
-    /// Reads the kernel's events, and returns the addresses that have become lost. `is_leaving`: the daemon drains it.
+    /// Reads the kernel's events, and returns the newly lost addresses. `is_leaving`: the daemon is draining the
+    /// address.
     pub(super) fn take_lost(
         &mut self,
         now: u64,
@@ -68,7 +66,7 @@ fn dump() -> Result<HashSet<IpAddr>, KernelError> {
     Ok(Netlink::open()?.addresses()?.into_iter().map(|it| it.ip).collect())
 }
 
-/// A drain keeps its addresses in this way, also for a proxy that the daemon cannot reach.
+/// A drain keeps its addresses reachable through a local route, even for a proxy that the daemon cannot contact.
 fn has_local_route(ip: IpAddr) -> bool {
     let route = Netlink::open().ok().and_then(|mut kernel| kernel.route_to(ip, 0));
     route.is_some_and(|it| it.kind == RouteKind::Local)
@@ -77,9 +75,9 @@ fn has_local_route(ip: IpAddr) -> bool {
 /// Decides which addresses are lost. No I/O.
 #[derive(Debug, Default)]
 struct Addresses {
-    /// Those that were seen on the machine and are not lost.
+    /// The addresses that were seen on the machine and are not lost.
     known: HashSet<IpAddr>,
-    /// Those that were removed from an interface, and when they are lost unless another one has them.
+    /// The addresses that were removed from an interface, and when each is lost unless another interface has it.
     suspects: HashMap<IpAddr, u64>,
     next_check: Option<u64>,
 }
@@ -95,7 +93,7 @@ impl Addresses {
         self.next_check.get_or_insert(now + GRACE);
     }
 
-    /// Any address may have been removed.
+    /// Handles lost netlink events: any address may have been removed.
     fn missed_events(&mut self, now: u64) {
         for &ip in &self.known {
             self.suspects.entry(ip).or_insert(now + GRACE);
@@ -103,7 +101,7 @@ impl Addresses {
         self.next_check.get_or_insert(now + GRACE);
     }
 
-    /// Spares the addresses that would be lost now, but whose clients are still served.
+    /// Extends the grace period of addresses that would be lost now, but whose clients are still served.
     fn postpone(&mut self, now: u64, is_leaving: impl Fn(IpAddr) -> bool) {
         if self.next_check.is_some_and(|at| at <= now) {
             let spared =

@@ -153,7 +153,6 @@ pub(super) struct WorkerEntry {
 /// Shared by the master and all clients.
 pub(super) type SharedCliState = Arc<Mutex<CliState>>;
 
-/// The initial state.
 pub(super) fn new_state() -> SharedCliState {
     let clients = AtomicUsize::new(0);
     let started = Instant::now();

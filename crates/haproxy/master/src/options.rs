@@ -83,7 +83,7 @@ pub struct Options {
     pub(crate) master_api: Vec<String>,
     /// `--keepalived-conf`, which HAProxy does not have: the file that defines the virtual IPs.
     pub(crate) keepalived_conf: Option<PathBuf>,
-    /// `-dr`: unresolved server names are no errors.
+    /// `-dr`: unresolved server names are not errors.
     pub(crate) ignore_unresolved: bool,
     /// `-dW`: warnings are errors.
     pub(crate) zero_warning: bool,
@@ -128,7 +128,7 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
     while let Some(arg) = args.next() {
         let word = match arg.strip_prefix('-').ok_or(Usage)? {
             word @ ("vq" | "vqs" | "vqb") => word,
-            // HAProxy looks no further: `-cV`, `-vvv`, `-Ds`, `-pidfile`.
+            // HAProxy ignores the remaining letters: `-cV`, `-vvv`, `-Ds`, `-pidfile`.
             word if word.starts_with("vv") => "vv",
             word if word.starts_with(|first| "vDqVfpnmNLCSx".contains(first)) => &word[..1],
             word if word.starts_with("Ws") => "Ws",
@@ -182,7 +182,7 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
                 }
                 dump = Some(arguments.contains("line"));
             }
-            // Traces are HAProxy's own. The next word may say which.
+            // HAProxy's internal traces. The next word may select them.
             "dt" => _ = args.next_if(|next| !next.starts_with('-')),
             // Switches for HAProxy's implementation: memory, pollers, kTLS, CPU selection, traces.
             _ if has_no_effect(word) => {}
@@ -224,7 +224,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Result<T, Usage> {
     digits.parse().map_err(|_| Usage)
 }
 
-/// `-dM…`, `-de` and similar.
+/// Whether this is a debugging switch such as `-dM…` or `-de`, which is ignored.
 fn has_no_effect(word: &str) -> bool {
     let letter = word.strip_prefix('d').and_then(|rest| rest.chars().next());
     letter.is_some_and(|letter| "MepkvDTct".contains(letter))

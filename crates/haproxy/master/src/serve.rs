@@ -38,7 +38,7 @@ const SPARE_THREADS: usize = 3;
 pub(super) const SERVING: &[u8] = b"serving";
 /// The worker's message when it cannot load a configuration, and keeps the previous one.
 pub(super) const REFUSED: &[u8] = b"refused";
-/// The same when the configuration does not fit into its memory. The reason follows.
+/// The worker's message when a configuration does not fit into its memory. The reason follows.
 pub(super) const TOO_LARGE: &[u8] = b"too large: ";
 /// The worker's message when it has not tried to reload, because a thread has been stalled for [`STALL_TIMEOUT`].
 pub(super) const HANGING: &[u8] = b"hanging";
@@ -84,7 +84,7 @@ enum Phase {
         /// When it stops waiting for trackers: [`RELEASE_WITHIN`] after the signal, or after addresses were last leaving.
         until: u64,
         then: Signal,
-        /// It has lasted longer than [`RELEASE_WITHIN`].
+        /// The wait has lasted longer than [`RELEASE_WITHIN`].
         is_prolonged: bool,
     },
     /// `grace`: the soft stop starts at `until`.
@@ -168,9 +168,6 @@ impl ServingProcess {
     }
 
     /// Starts receiving messages from the master that sent `listeners`, and reports that this process serves.
-    ///
-    /// # Errors
-    /// Out of memory.
     pub(super) fn attach_master(
         &mut self,
         master: Channel,
@@ -212,9 +209,6 @@ impl ServingProcess {
     }
 
     /// Forwards server states to the master, so that the next worker resumes with them if this one dies.
-    ///
-    /// # Errors
-    /// Out of threads.
     pub(super) fn forward_states(&self, master: Channel) -> std::io::Result<()> {
         let forward = move |text: &str| {
             // If the master is gone, this process exits anyway.

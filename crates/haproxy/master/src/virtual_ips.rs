@@ -25,7 +25,7 @@ pub struct KeepalivedFile {
 static READER: OnceLock<KeepalivedFile> = OnceLock::new();
 
 impl KeepalivedFile {
-    /// Makes this the reader of the process. `main` calls it first.
+    /// Installs this reader for the whole process. `main` calls it first.
     pub fn install(self) {
         READER.get_or_init(|| self);
     }

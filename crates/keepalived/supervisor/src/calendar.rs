@@ -11,10 +11,10 @@ pub(crate) fn at_utc(year: i64, month: u64, day: u64, time: u64) -> i64 {
     start + ((day - 1) * 86_400 + time).cast_signed()
 }
 
-/// The same of a local time.
+/// Like [`at_utc`], for a local time.
 pub fn at_local(year: i64, month: u64, day: u64, time: u64) -> Option<u64> {
     let utc = at_utc(year, month, day, time);
-    // The offset from UTC is that of the result: one look is wrong only beside a change.
+    // The UTC offset depends on the result. The first estimate is wrong only near a change of the offset.
     let offset = |at: i64| i64::from(Local::of(u64::try_from(at).unwrap_or(0)).offset) * 60;
     let near = utc - offset(utc);
     u64::try_from(utc - offset(near)).ok()

@@ -12,13 +12,13 @@
 //! | startup, event loop, signals, shutdown | this one |
 //! | starting, restarting and stopping roles; their messages | `roles` |
 //! | one role's process, state store and pid file | `role`, `role_child` |
-//! | the properties of each role | `kind` |
+//! | the properties of each role | `role_table` |
 //! | the roles' listening sockets | `sockets` |
 //! | scheduled reloads | `schedule` |
 //! | restart backoff | [`process::restart`] |
 //! | reloads | `reload`, `settings` |
 //! | looking up users, scripts and keys | `queries` |
-//! | requests and commands from the API | `orders` |
+//! | requests that roles make for their clients | `requests` |
 //! | `standfast upgrade` | `upgrade` |
 //! | the roles' journals | `journals` |
 
@@ -71,14 +71,13 @@ use crate::reading::{self, Read};
 
 const SIGNALS: Token = Token(1);
 
-/// How long readiness is delayed by roles that are not essential: virtual IPs do not wait for IPVS
-/// tables.
+/// How long readiness waits for roles that are not essential: virtual IPs must not wait for IPVS tables.
 const OTHERS_READY: Duration = Duration::from_secs(5);
 
-/// The program whose place we take.
+/// The program that this daemon replaces.
 const ORIGINAL: &str = "keepalived";
 
-/// The default name of our processes: that of the original, or of a link that stands for it.
+/// The default process name: `keepalived`, or the name of the symlink through which it was started as such.
 fn process_name() -> String {
     let name = process::name::name();
     if process::name::original(&name) == Some(ORIGINAL) { name } else { ORIGINAL.to_owned() }
@@ -112,32 +111,32 @@ pub(crate) struct Supervisor {
     options: Options,
     settings: Settings,
     paths: Paths,
-    /// Errors that the daemon has run with since its start: a rollback brings them back.
+    /// Errors that the daemon has run with since it started. They stay acceptable, because a rollback brings them back.
     accepted_errors: HashSet<String>,
-    /// Those, and [`reload::known_errors`] of the configuration that runs.
+    /// The accepted errors, and the [`reload::known_errors`] of the active configuration.
     known_errors: HashSet<String>,
     known: Known,
     orders: Orders,
     generation: u64,
-    /// The directory that we were started in.
+    /// The directory in which the daemon was started.
     directory: PathBuf,
-    /// Another program is about to take over.
+    /// The upgrade in progress.
     upgrading: Option<Upgrading>,
-    /// Upgrades that failed after their client had its answer.
+    /// The number of upgrades that failed after their client had received its response.
     failed_upgrades: u32,
     started: Timestamp,
     events: EventLoop,
     signals: Signals,
-    /// After an upgrade they are not read until the roles are replaced.
+    /// After an upgrade, signals are not read until the roles are replaced.
     signals_wait: bool,
     roles: Vec<Role>,
-    /// Never read: while these are open, unread lines outlive a role and its reader.
+    /// Never read. Keeping the FIFOs open preserves unread lines when a role and its reader restart.
     fifos: Vec<File>,
     /// Whether each BFD session is up, for roles that start later.
     sessions: BTreeMap<String, bool>,
     /// Removed when the supervisor is dropped, after everything else.
     pid_file: Option<PidFile>,
-    /// When to write the pid again that a full disk did not take.
+    /// When to retry writing the pid, if the disk was full.
     pid_file_at: Option<u64>,
     /// Deadline of the current reload; another SIGHUP waits for its end.
     reloading: Option<u64>,
@@ -146,15 +145,15 @@ pub(crate) struct Supervisor {
     reload_file: Option<PathBuf>,
     schedule: Schedule,
     core_pattern: Option<CorePattern>,
-    /// Who asked for the reload.
+    /// The user or file that requested the reload, for the journal.
     asked_by: Option<String>,
     stopping: bool,
     exit: u8,
     /// Whether readiness was reported.
     ready: bool,
-    /// When it is reported without the roles that are not essential.
+    /// When readiness is reported even if optional roles are not ready.
     ready_at: u64,
-    /// The foreground process that waits until we are ready.
+    /// The foreground process that waits until the daemon is ready.
     starting: Option<Starting>,
 }
 
@@ -174,11 +173,11 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
         options.detail = predecessor.detail;
         options.config_id.clone_from(&predecessor.config_id);
     }
-    // As in Keepalived, the file goes on meaning the same when the machine gets another name.
+    // As in Keepalived, the id is fixed at startup, so a new host name does not select other `@ID` lines.
     options.config_id.get_or_insert_with(reading::host_id);
     let directory = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     anchor(&mut options);
-    // Whatever has happened to the files: only a reload takes that up.
+    // An upgrade keeps the active configuration. Only a reload applies changes to the files.
     let running = predecessor.as_ref().and_then(Predecessor::configuration);
     let running = running.and_then(|text| reading::read_again(text, &options));
     let mut read = match running.map_or_else(|| reading::read(&options.config, &options), Ok) {
@@ -205,7 +204,7 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
                 }
             }
         }
-        // So that file systems can be unmounted.
+        // Leave the working directory, so that its file system can be unmounted.
         let _ = std::env::set_current_dir("/");
     }
     start_logging(&options, "Keepalived");
@@ -285,8 +284,8 @@ fn log_options(options: &Options) -> LogOptions {
 }
 
 impl Supervisor {
-    /// Prepares everything before the start of the roles. If this returns an exit status, the
-    /// errors are logged.
+    /// Prepares everything that precedes the start of the roles. On failure, logs the errors and returns the exit
+    /// status.
     fn new(
         options: Options,
         planner: Planner,
@@ -313,7 +312,7 @@ impl Supervisor {
             log::error!("{what}: {error}");
             exit::FATAL
         };
-        // Pid files are readable by everybody, whatever `umask` says.
+        // Pid files are world-readable, regardless of `umask`.
         sys::fsafe::set_umask(0o022);
         let of_roles = Kind::all().into_iter().filter_map(|kind| paths.pid_of(kind));
         for parent in of_roles.chain([&*paths.pid]).filter_map(|file| file.parent()) {
@@ -321,7 +320,7 @@ impl Supervisor {
         }
         sys::fsafe::set_umask(settings.umask);
         startup::await_stopping_daemon(&paths.pid);
-        // In the middle of an upgrade a daemon has neither its lock nor its name.
+        // During an upgrade, a daemon has neither its lock nor its process name.
         let other = sys::pidfile::running_with(&paths.pid, role::STORE);
         let created = match other.filter(|_| predecessor.is_none()) {
             None => PidFile::create(&paths.pid, std::process::id()),
@@ -333,7 +332,7 @@ impl Supervisor {
                 log::info!("daemon is already running ({}: {error})", paths.pid.display());
                 return Err(exit::OK);
             }
-            // It is no reason to end a daemon that runs.
+            // A disk error, or any error during an upgrade, must not stop the daemon.
             Err(error) if error.is_of_disk() || predecessor.is_some() => {
                 log::error!("running without pid file {}: {error}", paths.pid.display());
                 None
@@ -344,7 +343,7 @@ impl Supervisor {
         };
         // The other daemon's own pid file may have been removed, or be elsewhere.
         let wanted = Kind::all().into_iter().filter(|&kind| settings.wants_with(&options, kind));
-        // `-r` may name the file of `-p`, which we hold ourselves.
+        // `-r` may name the same file as `-p`, which this process has locked.
         let mut of_wanted =
             wanted.filter_map(|kind| paths.pid_of(kind)).filter(|it| *it != paths.pid);
         if predecessor.is_none()
@@ -379,8 +378,8 @@ impl Supervisor {
         };
         heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
         let mut settings = Settings::of(&read.model);
-        // Before the startup script, which prepares the network for the roles. After an upgrade we are there, and the
-        // name may be gone or mean another one.
+        // Enter the namespace before the startup script prepares the network for the roles. After an upgrade the
+        // process is already in it, and the name may be gone or refer to another namespace.
         if let Some(name) = namespace.as_ref().filter(|_| predecessor.is_none()) {
             sys::netns::enter(name)
                 .map_err(|error| fatal(&format!("network namespace {name}"), &error))?;
@@ -388,7 +387,7 @@ impl Supervisor {
         if let Some((script, timeout)) = settings.startup.take().filter(|_| predecessor.is_none()) {
             let heard = startup::run(script, timeout, ignore, &mut events, &mut signals);
             heed("startup_script", heard)?;
-            // It may have brought scripts, users and keys.
+            // The script may have created scripts, users and keys.
             heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
             settings = Settings::of(&read.model);
         }
@@ -439,16 +438,16 @@ impl Supervisor {
         for child in predecessor.into_iter().flat_map(Predecessor::abandoned) {
             supervisor.known.reap_later(child);
         }
-        // Their SIGCHLD may have gone by.
+        // Their SIGCHLD may have been missed.
         supervisor.known.reap();
         supervisor.remove_stale_reload_file();
         supervisor.save();
         supervisor.publish_webhooks();
         supervisor.watch_reload_time();
-        // At an upgrade the old roles still have them open.
+        // During an upgrade, the old roles still have the FIFOs open.
         supervisor.hold_fifos();
-        // The old console ends before the roles that it asks: its clients then turn to the new one, where they would
-        // be told that a role has gone.
+        // Kill the old console before the roles that it queries. Its clients then reconnect to the new console instead
+        // of receiving an error about a missing role.
         for kind in Kind::all().into_iter().rev() {
             if let Some(predecessor) = predecessor {
                 supervisor.take_over(predecessor, kind);
@@ -528,7 +527,7 @@ impl Supervisor {
         roles.chain(others).flatten().min()
     }
 
-    /// Writes our pid if the disk was full.
+    /// Retries writing the pid if the disk was full.
     fn complete_pid_file(&mut self, now: u64) {
         if self.pid_file_at.take_if(|at| *at <= now).is_some()
             && self.pid_file.as_mut().is_some_and(|file| !file.complete())
@@ -579,10 +578,10 @@ impl Supervisor {
 
     // ---- signals ----------------------------------------------------------------------------
 
-    /// Lets in the signals that have waited since an upgrade, once each role has a process that can act on them: only
-    /// that hands over at a stop, answers a reload, and writes dumps.
+    /// Resumes reading signals after an upgrade, once each role has a new process. Only such a process can hand over at
+    /// a stop, respond to a reload and write dumps.
     fn admit_signals(&mut self) {
-        // Nothing limits the wait for the end of one that is started on demand.
+        // Do not wait for an on-demand role: there is no timeout for its exit.
         let is_awaited = |role: &Role| role.outdated && !role.kind.is_on_demand;
         if self.signals_wait && !self.roles.iter().any(is_awaited) {
             match self.events.register(&self.signals, SIGNALS, Interest::Readable) {
@@ -607,7 +606,7 @@ impl Supervisor {
                 Signal::ClearStats => self.dump(Dump::StatsAndClear),
                 Signal::DumpJson => self.dump(Dump::Json),
                 Signal::CpuLimit => log::warn!("the real-time CPU limit was reached (SIGXCPU)"),
-                // The pidfds report the ends of roles.
+                // The exits of roles are reported through their pidfds.
                 Signal::Child => self.known.reap(),
                 Signal::Pause
                 | Signal::Resume

@@ -17,23 +17,23 @@ use control::supervisor::fd;
 use journal::{Tail, directory, of_proxies, path};
 use sorting::Arrange as _;
 
-/// The hidden argument, in place of a role's name, that starts this process. The journal of the overrides and
-/// those of the daemon's roles follow.
+/// The hidden argument after `role` that starts this process. The paths of the overrides' journal and of the roles'
+/// journals follow.
 pub const JOURNAL_READER_WORD: &str = "journals";
 
-/// Time for the console to ask, and to read an answer.
+/// Timeout for the console to send a request or read a response.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the journals of the proxies are looked at while somebody follows them.
+/// Interval for polling the journals while a client follows them.
 const LOOK: Duration = Duration::from_millis(200);
-/// Stored events of proxies for who follows them.
+/// The maximum number of stored events that a client receives.
 const STORED: usize = 500;
 
-/// Answers until the console hangs up; returns the exit status.
+/// Serves requests until the console disconnects; returns the exit status.
 pub fn run(journals: &[&str]) -> u8 {
     let journals = Journals::new(journals.iter().map(PathBuf::from).collect());
     match sys::inherited::take(fd::CHANNEL) {
         Ok(socket) => {
-            // A client that has gone needs no answer.
+            // A client that has disconnected needs no response.
             let _ = serve(UnixStream::from(socket), &journals);
             0
         }
@@ -44,15 +44,15 @@ pub fn run(journals: &[&str]) -> u8 {
     }
 }
 
-/// The files that there are.
+/// The locations of the journals.
 struct Journals {
     roles: Vec<PathBuf>,
-    /// Where proxies have theirs.
+    /// The directories that may contain journals of proxies.
     places: Vec<PathBuf>,
 }
 
 impl Journals {
-    /// Proxies have their journals in the usual place, or beside those of the roles.
+    /// Proxies have their journals in the default directory, or beside those of the roles.
     fn new(roles: Vec<PathBuf>) -> Self {
         let mut places: Vec<PathBuf> =
             roles.iter().filter_map(|it| Some(it.parent()?.into())).collect();
@@ -103,18 +103,18 @@ fn stored(journals: &Journals) -> Vec<Record> {
     records
 }
 
-/// The events that somebody can go on from: the journal's own notes have no number.
+/// The events from which a client can resume. The journal's own notes have no sequence number.
 fn records(entries: Vec<Entry>) -> Vec<Record> {
     let events = entries.into_iter().filter_map(Entry::into_event);
     events.filter(|record| record.seq > 0).collect()
 }
 
-/// Writes the stored events with greater numbers, and then new ones until the console hangs up.
+/// Writes the stored events after `after`, and then new ones until the console disconnects.
 fn follow(stream: &mut UnixStream, journals: &Journals, after: u64) -> io::Result<()> {
     let tails = |path: PathBuf| (path.clone(), Tail::of(&path));
     let mut tails: BTreeMap<PathBuf, Tail> = journals.streamed().into_iter().map(tails).collect();
     let mut stored = stored(journals);
-    // What was written between both is in both.
+    // Events written between opening the tails and reading the stored ones appear in both.
     let known: HashSet<u64> = stored.iter().map(|record| record.seq).collect();
     stored.retain(|record| record.seq > after);
     write(stream, &Reply::Records(stored))?;

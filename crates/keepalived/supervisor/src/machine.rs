@@ -73,7 +73,7 @@ impl Environment for ThisMachine {
     }
 
     fn token(&self, path: &Path) -> Option<String> {
-        // Who may not read it cannot say what it holds.
+        // A user who may not read the file cannot check its content.
         let error = notify::outside::token(path).err();
         let error = error.filter(|error| error.kind() != std::io::ErrorKind::PermissionDenied);
         error.map(|error| error.to_string())
@@ -123,26 +123,26 @@ fn missing_interpreter(script: &Path) -> Option<ScriptFinding> {
     Some(ScriptFinding { problem: ScriptProblem::NoInterpreter, message, remedy })
 }
 
-/// Every address of this machine; empty if the kernel does not tell.
+/// Every address of this machine; empty if the netlink request fails.
 pub fn addresses() -> Vec<IpAddr> {
     let all = Netlink::open().and_then(|mut kernel| kernel.addresses());
     all.unwrap_or_default().into_iter().map(|it| it.ip).collect()
 }
 
-/// Whether the address can be listened on: the kernel considers interfaces, routes and sysctls.
-/// It refuses one that is tentative, on which the proxy listens all the same.
+/// Whether the address can be listened on, according to the kernel's interfaces, routes and sysctls. The kernel refuses
+/// a tentative address, but the proxy listens on it anyway.
 pub fn can_listen(mut address: SocketAddr) -> bool {
     address.set_port(0);
     !UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
         || addresses().contains(&address.ip())
 }
 
-/// Whether programs may listen on addresses only that this machine has now.
+/// Whether programs can bind only to addresses that this machine has now.
 pub fn refuses_absent() -> bool {
     sys::sysctl::read("net/ipv4/ip_nonlocal_bind").is_ok_and(|value| value == "0")
 }
 
-/// Whether the program of this name, as services find it, is the original one and not this one.
+/// Whether the installed program of this name is the original and not Standfast.
 pub fn has_original(name: &str) -> bool {
     const FOLDERS: [&str; 5] =
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin"];

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use keepalived_conf::lower::{NameKind, NameTables};
 use sorting::Arrange as _;
 
-/// iproute2's directories; later ones take precedence. `iproute_usr_dir` replaces the former.
+/// iproute2's directories; later ones take precedence. `iproute_usr_dir` replaces both.
 const USR: [&str; 2] = ["/usr/lib/iproute2", "/usr/share/iproute2"];
-/// `iproute_etc_dir` replaces it.
+/// `iproute_etc_dir` replaces this directory.
 const ETC: &str = "/etc/iproute2";
 
 const FILES: [(NameKind, &str); 6] = [
@@ -71,7 +71,7 @@ impl NameTables for MachineNames {
 
 /// Reads the files of these directories, the last directory first, and then the `*.conf` files of their `.d` directories.
 /// A name keeps its first number, as in Keepalived: FRR adds a second protocol `static`, for its own routes.
-/// Missing files and invalid lines are passed over.
+/// Missing files and invalid lines are skipped.
 fn load(directories: &[&Path]) -> Names {
     let mut names = Names::new();
     for (kind, file) in FILES {
@@ -97,7 +97,7 @@ fn definition(line: &str) -> Option<(&str, u32)> {
     Some((words.next()?, number))
 }
 
-/// Digits without a sign.
+/// Parses digits without a sign.
 fn number(digits: &str, radix: u32) -> Option<u32> {
     u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))
 }

@@ -119,7 +119,6 @@ pub enum Action {
 /// The options for running.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// The configuration file.
     pub config: PathBuf,
     /// `-P`, `-C`, `--all`: the roles to run. `None`: all that are configured.
     pub only: Option<Only>,
@@ -169,7 +168,7 @@ pub enum Only {
     Vrrp,
     /// Only virtual servers.
     Checks,
-    /// `--all`, or both letters.
+    /// `--all`, or both `-P` and `-C`.
     All,
 }
 

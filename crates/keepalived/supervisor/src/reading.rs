@@ -32,12 +32,12 @@ pub struct Text {
     pub files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
     matches: BTreeMap<String, Vec<String>>,
-    /// What `${_RANDOM}` was made from; `None`: nothing was read yet.
+    /// The seed of `${_RANDOM}`; `None`: nothing was read yet.
     seed: Option<u64>,
 }
 
 impl Text {
-    /// The files that its `include` patterns match now, and did not match when it was read.
+    /// The files that the `include` patterns match now, but did not match when the text was read.
     pub fn new_includes(&self) -> impl Iterator<Item = String> {
         self.matches.iter().flat_map(|(pattern, before)| {
             let before: HashSet<&String> = before.iter().collect();
@@ -50,8 +50,8 @@ impl Text {
         Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
     }
 
-    /// The text that the daemon with this pid runs, with its passwords; this needs root. `None`: its version publishes
-    /// none.
+    /// The active text of the daemon with this pid, including passwords; this needs root. `None`: the daemon's version
+    /// does not publish it.
     pub fn of_daemon(pid: u32) -> io::Result<Option<Self>> {
         let name = PathBuf::from(format!("/memfd:{PUBLISHED} (deleted)"));
         let mut open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten().map(|it| it.path());
@@ -63,7 +63,7 @@ impl Text {
         Ok(Some(packed.unpack()))
     }
 
-    /// The patterns of its `include` lines.
+    /// The patterns of the `include` lines.
     pub fn patterns(&self) -> impl Iterator<Item = &str> {
         self.matches.keys().map(String::as_str)
     }
@@ -73,7 +73,7 @@ impl Text {
 /// rarely needed, and may have megabytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PackedText {
-    /// Its files are empty.
+    /// The text without the contents of its files.
     outline: Text,
     contents: Vec<Box<[u8]>>,
     /// The total length of the files, in bytes.
@@ -103,14 +103,13 @@ impl PackedText {
     pub(crate) fn unpack(&self) -> Text {
         let mut text = self.outline.clone();
         for (file, packed) in text.files.iter_mut().zip(&self.contents) {
-            // The data is our own.
+            // The data was compressed by this program, so it is valid.
             let _ = DeflateDecoder::new(&**packed).read_to_string(&mut file.text);
         }
         text
     }
 }
 
-/// The files of a configuration.
 pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
@@ -119,27 +118,27 @@ pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
     sources.files().map(|(_, it)| file(it)).collect()
 }
 
-/// A configuration after reading.
+/// A loaded configuration with its sources and findings.
 pub struct Read {
     pub model: Model,
     pub(crate) sources: SourceMap,
     matches: BTreeMap<String, Vec<String>>,
     seed: u64,
     pub(crate) findings: Vec<Diagnostic>,
-    /// Whether it is empty.
+    /// The configuration has no statements.
     pub(crate) is_empty: bool,
     /// Virtual routers that are too incomplete for the model.
     unusable: Vec<String>,
 }
 
 impl Read {
-    /// Why it cannot be run, if so. Keepalived exits with status 2 in these cases.
+    /// Why the configuration cannot be run, if so. Keepalived exits with status 2 in these cases.
     pub(crate) fn refusal(&self) -> Option<String> {
         let error = self.fatal_error().map(|it| Public::new(&self.sources).line(it));
         error.or_else(|| Some(format!("vrrp_instance {} cannot be used", self.unusable.first()?)))
     }
 
-    /// The first finding with which it cannot be run.
+    /// The first finding that prevents running the configuration.
     pub(crate) fn fatal_error(&self) -> Option<&Diagnostic> {
         let stops = |finding: &&Diagnostic| {
             finding.class == Class::Fatal
@@ -155,8 +154,8 @@ impl Read {
         self.findings.iter().any(|finding| finding.class == Class::Unreadable)
     }
 
-    /// Its errors: a reload must not add any. Unknown keywords are included: with `prioritty 150`
-    /// the priority would otherwise silently be the default.
+    /// The errors, to which a reload must not add any. Unknown keywords are included: with `prioritty 150` the priority
+    /// would otherwise silently be the default.
     pub(crate) fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
         self.findings.iter().filter(|finding| {
             finding.severity == Severity::Error && finding.class != Class::Unnoticed
@@ -184,7 +183,7 @@ pub fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
 pub struct Opened {
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
-    /// What is read instead of the files that it has.
+    /// A stored text, whose files take precedence over those on disk.
     earlier: Text,
     matches: RefCell<BTreeMap<String, Vec<String>>>,
     /// Reading a large file needs much memory.
@@ -205,7 +204,7 @@ impl Opened {
         })
     }
 
-    /// A text that was read before; `None` if it has no file.
+    /// Reads from a stored text; `None` if it has no file.
     fn earlier(text: Text) -> Option<Self> {
         let path = PathBuf::from(&text.files.first()?.path);
         let steps = LargeSteps::to_read(text.files.iter().map(|file| file.text.len()).sum());
@@ -217,7 +216,6 @@ impl Opened {
         &self.path
     }
 
-    /// Loads the configuration.
     pub fn load(&self, options: &LoadOptions) -> Loaded {
         keepalived_conf::load(self, &self.path, options)
     }
@@ -258,7 +256,7 @@ impl FileSystem for Opened {
 /// Reads a configuration.
 ///
 /// # Errors
-/// The main file cannot be read: a sentence.
+/// The main file cannot be read.
 pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let opened = Opened::new(&absolute).map_err(|error| {
@@ -267,7 +265,7 @@ pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
     Ok(read_opened(&opened, options))
 }
 
-/// Reads a text again, whatever has become of its files; `None` if it has no file.
+/// Loads a stored text, regardless of the current state of its files; `None` if it has no file.
 pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
     Some(read_opened(&Opened::earlier(text)?, options))
 }
@@ -297,14 +295,14 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
 fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
-    // A folder with a file for each instance may have lost its last one.
+    // A directory with one file per instance is empty on purpose once its last instance is removed.
     let is_vacant = |(pattern, files): (&String, &Vec<String>)| {
         files.is_empty() && pattern.contains(['*', '?', '['])
     };
     let is_empty =
         tree.items.is_empty() && !findings.iter().any(is_limit) && !matches.iter().any(is_vacant);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
-    // One without exactly one name is reported and left out; the others run.
+    // An instance without exactly one name is reported and left out; the others run.
     let routers = routers.filter(|router| router.args.len() == 1);
     let mut unusable: Vec<String> = routers.filter_map(|r| Some(r.arg(0)?.to_string())).collect();
     let lowered = keepalived_conf::lower::consume(tree, names);
@@ -365,7 +363,7 @@ mod tests {
         std::fs::remove_file(at("main")).unwrap();
         std::fs::write(at("more/b.conf"), router("B", 3)).unwrap();
         std::fs::write(at("more/c.conf"), router("C", 4)).unwrap();
-        // Twice: what was read again can be left to the next program too.
+        // Read twice: a text that was inherited in one upgrade must survive the next one too.
         let second = read_again(Text::of(&first), &options).unwrap();
         let third = read_again(Text::of(&second), &options).unwrap();
         assert_eq!(third.model.vrrp.len(), 2);

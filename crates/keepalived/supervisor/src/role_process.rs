@@ -21,7 +21,7 @@ pub fn run<E: ToString>(name: &str, role: fn(Inherited) -> Result<(), E>) -> u8 
         sys::process::set_name(&name);
     }
     sys::limits::remember();
-    // Each interface and BFD session needs sockets, and service managers allow 1,024. It cannot fail.
+    // Each interface and BFD session needs sockets, and service managers allow only 1,024 descriptors by default.
     let _ = sys::limits::raise_descriptors(u64::MAX);
     let options = &inherited.launch.options;
     crate::logs::start(&options.log, kind.ident, options.detail);

@@ -16,48 +16,46 @@ use sys::event_loop::Token;
 use super::settings::Paths;
 use crate::options::{Only, Options};
 
-/// A role, as the supervisor and the clients need it.
+/// The properties of a role.
 pub(crate) struct Descriptor {
-    /// Its name in messages, as argument of the hidden command and in its socket's name.
+    /// The name in messages, in the hidden command and in the role's socket path.
     pub(crate) word: &'static str,
-    /// Its name in the log: Keepalived's, for existing filters.
+    /// The syslog identifier. It is Keepalived's, so that existing filters match.
     pub(crate) ident: &'static str,
     /// Keepalived's name of this child process in the log.
     pub(crate) child_name: &'static str,
-    /// Name of its pid file, without the suffix, if it has one.
+    /// The name of the pid file without its suffix, if the role has one.
     pub(crate) pid_name: Option<&'static str>,
-    /// Its pid file on the command line.
+    /// The pid file that the command line sets.
     pub(crate) pid_file: fn(&Options) -> &Option<PathBuf>,
-    /// Its process name: as configured, and the default under `process_names`.
+    /// The configured process name, and the default under `process_names`.
     pub(crate) process_name: (fn(&ProcessNames) -> &Option<String>, &'static str),
     /// Whether the daemon exits, so that another node takes over, if this role cannot be kept
     /// running. The daemon is also not ready without it.
     pub(crate) is_essential: bool,
-    /// Whether its first start waits for a role whose supervisor was killed, and which would remove
-    /// what the new one sets up.
+    /// Whether the first start waits for the role of a killed supervisor, which would remove what the new one sets up.
     pub(crate) waits_for_predecessor: bool,
-    /// Whether its state can only be continued with the configuration that it belongs to, which names
-    /// what is in the kernel. After a crash it first goes on with that one, and then reloads.
+    /// Whether the saved state is valid only with its own configuration, which names the objects in the kernel. After a
+    /// crash, such a role resumes with that configuration and then reloads.
     pub(crate) needs_its_configuration: bool,
-    /// Whether it is started when a client connects to one of its sockets, and may end when it has no
-    /// more clients. It keeps nothing in the kernel, and nobody waits for it. In a group it always runs.
+    /// Whether the role starts when a client connects, and may exit when it has no clients. Such a role keeps nothing
+    /// in the kernel and does not delay readiness. In a group of nodes it always runs.
     pub(crate) is_on_demand: bool,
-    /// The command-line option that selects only this role; `None`: it runs with each of them.
+    /// The command-line option that selects only this role; `None`: the role runs with any such option.
     pub(crate) alone: Option<Only>,
     /// Whether a configuration needs this role.
     pub(crate) is_wanted: fn(&Model) -> bool,
-    /// Writes its part of a configuration. Only the role reads it.
+    /// Writes the role's part of a configuration. Only the role reads it.
     pub(crate) share: fn(&Model, &mut dyn Write) -> io::Result<()>,
-    /// Updates its part of a configuration with new answers about the machine.
+    /// Updates the role's part of a configuration with new lookup results.
     pub(crate) renew_share: fn(&[u8], &Outside, &mut dyn Write) -> io::Result<()>,
-    /// The addresses that the supervisor listens on for it. Ports below 1024 need a privilege, and
-    /// stay open while a role restarts.
+    /// The addresses that the supervisor listens on for the role. Ports below 1024 need privileges, and the sockets
+    /// stay open while the role restarts.
     pub(crate) listens: fn(&Model, &Paths) -> Vec<Address>,
-    /// Whether it may ask the supervisor this. One that reaches other roles is a way to them for
-    /// whoever breaks into it.
+    /// Whether the role may make this request. If a role is compromised, so is its access to other roles.
     pub(crate) may_ask: fn(&SupervisorRequest) -> bool,
-    /// Takes away from the kernel what a dead process has left and other nodes need, if no other process
-    /// does it; by the configuration and the state store of that process.
+    /// Removes from the kernel what a dead process has left and other nodes need, if no cleanup process can do so. The
+    /// arguments are the configuration and the state store of the dead process.
     pub(crate) take_away: fn(&File, &File, Keep) -> Result<(), String>,
 }
 
@@ -120,7 +118,7 @@ static ROLES: [Descriptor; 5] = [
         is_wanted: |model| {
             // A sync daemon for an instance belongs to the failover role.
             let sync = &model.global.vrrp.lvs_sync_daemon;
-            // Octavia sends no heartbeat without the pid file, also while all members of a pool are disabled.
+            // Octavia sends no heartbeat without the pid file, even while all members of a pool are disabled.
             model.has_unused_virtual_server
                 || !model.virtual_servers.is_empty()
                 || sync.as_ref().is_some_and(|sync| sync.instance.is_none())
@@ -215,15 +213,13 @@ pub(crate) struct Kind(usize);
 /// A value for each role, by index.
 pub(crate) type ForEach<T> = [T; ROLES.len()];
 
-/// First event loop token of the roles; each has one for every sign.
+/// The first event loop token of the roles; each role has one for every [`Sign`].
 const FIRST_TOKEN: u64 = 16;
 
 /// An event of a role's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sign {
-    /// It said something.
     Message,
-    /// It has ended.
     End,
     /// A client connects to a role that has no process yet.
     Client,
@@ -244,7 +240,7 @@ impl Kind {
         Self::all().into_iter().find(|kind| kind.word == word)
     }
 
-    /// Its index in a [`ForEach`].
+    /// The role's index in a [`ForEach`].
     pub(crate) fn place(self) -> usize {
         self.0
     }

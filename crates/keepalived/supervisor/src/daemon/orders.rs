@@ -27,33 +27,33 @@ use crate::reading::{self, PackedText, Read, Text, files};
 /// Texts up to this length in bytes are always compared.
 const COMPARED: usize = 1 << 20;
 
-/// Who waits for an answer.
+/// A role's request that awaits a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Requester {
     role: Kind,
-    /// The number of its question.
+    /// The id that the role has given the request.
     id: u64,
 }
 
-/// Who waits for a reload, and the answer.
+/// The text of the active configuration, and the requesters and result of the current reload.
 #[derive(Default)]
 pub(super) struct Orders {
-    /// They wait for the next reload.
+    /// Requesters that wait for the next reload.
     waiting: Vec<Requester>,
-    /// They wait for the end of this reload.
+    /// Requesters that wait for the end of the current reload.
     served: Vec<Requester>,
-    /// The text of the current configuration.
+    /// The text of the active configuration.
     running: PackedText,
-    /// Its copy for `standfast apply`, which restores it if the files were edited in place.
+    /// A copy of the text for `standfast apply`, which restores it if the files were edited in place.
     published: Option<std::fs::File>,
     difference: Difference,
     /// The finding for which this reload is refused, with its configuration values.
     pub(super) error: Option<String>,
-    /// The text of this reload has become the current one.
+    /// The text of this reload has become the active one.
     is_accepted: bool,
-    /// The error of this reload.
+    /// Why this reload was refused or is incomplete.
     pub(super) trouble: Option<String>,
-    /// Values that stay in use in this reload.
+    /// Warnings about old values that this reload keeps in use.
     pub(super) warnings: Vec<String>,
 }
 
@@ -63,17 +63,17 @@ impl Orders {
         Self { published: running.publish(), running, ..Self::default() }
     }
 
-    /// The text of the current configuration.
+    /// The text of the active configuration.
     pub(super) fn running(&self) -> Text {
         self.running.unpack()
     }
 
-    /// Whether these files have the text of the current configuration.
+    /// Whether these files have the text of the active configuration.
     pub(super) fn has_text_of(&self, sources: &SourceMap) -> bool {
         self.running().files == files(sources)
     }
 
-    /// A reload starts: who asked for it waits for the end.
+    /// Starts a reload for the waiting requesters.
     pub(super) fn begin(&mut self) {
         self.served.append(&mut self.waiting);
         self.difference = Difference::default();
@@ -82,7 +82,7 @@ impl Orders {
         self.warnings.clear();
     }
 
-    /// A new text was read. A very long one is compared only if somebody waits.
+    /// Compares a new text with the active one. A very long text is compared only if a requester waits for the result.
     pub(super) fn compare(&mut self, sources: &SourceMap) {
         if !self.served.is_empty() || self.running.length <= COMPARED {
             self.difference = self.difference_to(sources);
@@ -98,14 +98,14 @@ impl Orders {
         self.difference.changes.clone()
     }
 
-    /// Sets the text of the current configuration.
+    /// Sets the text of the active configuration.
     pub(super) fn runs(&mut self, read: &Read) {
         self.running = PackedText::of(read);
         self.published = self.running.publish();
         self.is_accepted = true;
     }
 
-    /// The reload has ended: who waits for it, and the answer.
+    /// Ends the reload. Returns its requesters and their response.
     pub(super) fn end(&mut self, generation: u64) -> (Vec<Requester>, Verdict) {
         let Difference { text, changes } = std::mem::take(&mut self.difference);
         let verdict = Verdict {
@@ -121,7 +121,7 @@ impl Orders {
         (std::mem::take(&mut self.served), verdict)
     }
 
-    /// A role has ended, and does not wait any more.
+    /// Drops the requests of a role that has exited.
     pub(super) fn forget(&mut self, role: Kind) {
         self.waiting.retain(|asker| asker.role != role);
         self.served.retain(|asker| asker.role != role);
@@ -141,20 +141,20 @@ pub(super) fn text(files: &[ConfigurationFile]) -> String {
     out
 }
 
-/// A connection to the proxy of this number. The latest is the first: only some are asked, and many that `-sf` has
-/// replaced may still have clients.
+/// Connects to the proxy with this index. The newest comes first, because only the first few are queried, and many
+/// proxies that `-sf` has replaced may still have clients.
 fn connect_proxy(number: usize) -> Option<OwnedFd> {
     let entries = std::fs::read_dir(DIRECTORY).ok()?.flatten();
     let sockets = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name));
     let mut sockets: Vec<_> =
         sockets.map(|it| (it.metadata().and_then(|it| it.modified()).ok(), it.path())).collect();
     sockets.sort_unstable();
-    // One that has gone may have left its socket.
+    // A proxy that has exited may have left its socket.
     sockets.iter().rev().filter_map(|(_, path)| sys::channel::connect(path).ok()).nth(number)
 }
 
 impl Supervisor {
-    /// A question of a role's.
+    /// Handles a role's request.
     pub(super) fn hear_question(&mut self, role: Kind, id: u64, question: SupervisorRequest) {
         if !(role.may_ask)(&question) {
             log::warn!(
@@ -229,7 +229,7 @@ impl Supervisor {
         }
     }
 
-    /// Connects who asks with a role, if it runs.
+    /// Connects the requester to a role, if that is running.
     fn connect(&mut self, asker: Requester, name: &str) {
         if name == PROXY {
             let reader = self.read_journals();
@@ -254,7 +254,7 @@ impl Supervisor {
         }
     }
 
-    /// Answers a question with a value.
+    /// Responds to a request with a value.
     pub(super) fn answer(&self, asker: Requester, value: &impl Serialize) {
         let written = sys::memfd::sealed_by("standfast-answer", |to| {
             serde_json::to_writer(to, value).map_err(io::Error::from)
@@ -306,7 +306,7 @@ impl Supervisor {
         }
     }
 
-    /// Answers a dry run.
+    /// Runs a dry run and responds with its verdict.
     fn answer_dry_run(&mut self, asker: Requester) {
         let mut verdict = Verdict { generation: self.generation, ..Verdict::default() };
         match sys::panics::contained(|| self.dry_run_on_text(&mut verdict)) {
@@ -317,7 +317,7 @@ impl Supervisor {
         self.answer(asker, &verdict);
     }
 
-    /// The new configuration, or why its text would be refused. The verdict gets what differs.
+    /// The new configuration, or why its text would be refused. Stores the differences in `verdict`.
     fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<Read, String> {
         let read = reading::read(&self.options.config, &self.options)?;
         let Difference { text, changes } = self.orders.difference_to(&read.sources);

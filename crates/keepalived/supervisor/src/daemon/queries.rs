@@ -26,19 +26,19 @@ use super::orders::Requester;
 use super::startup::{self, PendingSignal};
 use crate::reading::Read;
 
-/// Event loop token: the answers are available.
+/// Event loop token: the query process has exited.
 pub(super) const ANSWERED: Token = Token(5);
 
-/// The hidden argument, in place of a role's name, that starts this process.
+/// The hidden argument after `role` that starts the query process.
 pub const ANSWER_WORD: &str = "answers";
 
 /// Timeout during a start or reload.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout at other times.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum pause before missing answers are queried again.
+/// The maximum delay before failed lookups are retried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// The same while a check or key in use is missing: the node is unfit or in FAULT until it is found.
+/// The maximum delay while a check or key in use is missing, because the node is unfit or in FAULT meanwhile.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
 /// Maximum size of messages in bytes.
@@ -50,13 +50,13 @@ pub(super) struct Query {
     child: Child,
     answers: File,
     questions: Queries,
-    /// When it times out.
+    /// When the query times out.
     until: u64,
-    /// The new configuration that waits for it.
+    /// The new configuration that waits for the results.
     reload: Option<Box<Read>>,
-    /// Why a reload is refused, if that waits for the tokens.
+    /// The reason for a refused reload, which is reported once the tokens have been reread.
     refusal: Option<String>,
-    /// Who waits for a dry run, and the result so far.
+    /// The requester of a dry run, and the verdict so far.
     rehearsal: Option<(Requester, Verdict)>,
 }
 
@@ -78,7 +78,7 @@ impl Query {
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
         if let Err(error) = events.register(&child, ANSWERED, Interest::Readable) {
-            // It may have ended already.
+            // The process may already have exited.
             let _ = child.signal(SIGKILL);
             known.reap_later(child);
             return Err(error);
@@ -87,7 +87,7 @@ impl Query {
         Ok(Self { child, answers, questions, until, reload: None, refusal: None, rehearsal: None })
     }
 
-    /// Its answers so far. A process that is still running is killed, which may take time.
+    /// Returns the results so far. A process that is still running is killed, which may take time.
     fn end(&mut self, events: &EventLoop) -> Outside {
         let _ = events.deregister(&self.child);
         if !matches!(self.child.try_wait(), Ok(Some(_)))
@@ -99,14 +99,14 @@ impl Query {
     }
 }
 
-/// The last complete answers: each line contains everything known at that time.
+/// The last complete results: each line contains everything found up to that time.
 fn latest(bytes: &[u8]) -> Outside {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     let last = lines.rev().find(|line| line.ends_with(b"\n"));
     last.and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default()
 }
 
-/// Runs the query process: questions in, answers out.
+/// Runs the query process; returns its exit status.
 pub fn answer() -> u8 {
     match try_to_answer() {
         Ok(()) => super::exit::OK,
@@ -133,7 +133,7 @@ fn try_to_answer() -> io::Result<()> {
     written
 }
 
-/// The checks that cannot be run and the keys that cannot be read now. It may hang.
+/// The checks that cannot be run and the keys that cannot be read now. This may block.
 pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
     let (questions, mut now) = (Queries::of(model), Outside::default());
     questions.answers(|found| now.clone_from(found));
@@ -152,26 +152,26 @@ fn replaced_keys(old: &Outside, new: &Outside) -> impl Iterator<Item = ChangedSe
     })
 }
 
-/// What is known of the machine.
+/// The results of the lookups, the running query, and the helper processes that are yet to be reaped.
 #[derive(Default)]
 pub(super) struct Known {
-    /// The answers that the current configuration uses.
+    /// The results that the active configuration uses.
     outside: Outside,
     questions: Queries,
-    /// Checks that could not be run and keys that could not be read at the start, which was accepted.
+    /// The checks that could not be run and the keys that could not be read when the configuration was accepted.
     unusable: Vec<Unusable>,
-    /// What repeated queries look for.
+    /// The items that retries look for.
     lacks: BTreeSet<String>,
     queries: Option<Query>,
-    /// When missing answers are queried again, and the current backoff.
+    /// When failed lookups are retried, and the current backoff.
     again: Option<(u64, Duration)>,
-    /// Processes that end without being waited for: killed ones, and readers of journals.
+    /// Processes that the supervisor does not wait for: killed ones, and journal readers.
     abandoned: Vec<Child>,
 }
 
 impl Known {
-    /// Queries the machine for the first configuration, while handling signals. A second call keeps what the first
-    /// has found and it does not.
+    /// Runs the lookups for the first configuration, while handling signals. A second call keeps the results of the
+    /// first for lookups that fail.
     ///
     /// # Errors
     /// The event loop failed.
@@ -201,7 +201,7 @@ impl Known {
         Ok(heard)
     }
 
-    /// Sets the answers for the current configuration. `pause`: the last backoff.
+    /// Sets the results for the active configuration. `backoff` is the previous retry delay.
     fn use_answers(
         &mut self,
         questions: Queries,
@@ -227,14 +227,14 @@ impl Known {
         self.again = is_lacking.then(|| self.next_query(pause, now));
     }
 
-    /// When missing answers are queried again, and the new backoff. `pause`: the last one.
+    /// When to retry failed lookups, and the new backoff, given the previous one.
     fn next_query(&self, pause: Duration, now: u64) -> (u64, Duration) {
         let longest = if self.missed().next().is_some() { URGENT_PAUSE } else { LONGEST_PAUSE };
         let pause = (2 * pause).clamp(Duration::from_secs(1), longest);
         (now + pause.as_nanos() as u64, pause)
     }
 
-    /// The checks and keys that the current configuration uses and lacks: only these may be missing in the next one.
+    /// The checks and keys that the active configuration uses but lacks. Only these may be missing in the next one.
     pub(super) fn missed(&self) -> impl Iterator<Item = &String> {
         self.unusable.iter().filter(|it| it.is_used).map(|it| &it.what)
     }
@@ -246,27 +246,27 @@ impl Known {
         found
     }
 
-    /// Another process that ends by itself.
+    /// Adds a process that exits by itself.
     pub(super) fn reap_later(&mut self, child: Child) {
         self.abandoned.push(child);
     }
 
-    /// Those that are yet to be reaped.
+    /// The processes that are yet to be reaped.
     pub(super) fn abandoned(&self) -> &[Child] {
         &self.abandoned
     }
 
-    /// Reaps ended processes.
+    /// Reaps the processes that have exited.
     pub(super) fn reap(&mut self) {
         self.abandoned.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
-    /// Whether the query has ended. [`ANSWERED`] may be left of one that a reload has interrupted in the same turn.
+    /// Whether the query has ended. [`ANSWERED`] may be stale, if a reload has cancelled a query in the same loop turn.
     pub(super) fn has_answers(&self) -> bool {
         self.queries.as_ref().is_some_and(|queries| queries.child.has_ended())
     }
 
-    /// Whether a reload waits for answers.
+    /// Whether a reload waits for the running query.
     pub(super) fn delays_reload(&self) -> bool {
         self.queries.as_ref().is_some_and(|it| it.reload.is_some() || it.refusal.is_some())
     }
@@ -281,8 +281,7 @@ impl Known {
 }
 
 impl Supervisor {
-    /// Queries the machine for a new configuration, which is applied afterwards. Returns why this
-    /// fails.
+    /// Starts the lookups for a new configuration, which is applied afterwards. Returns the reason on failure.
     pub(super) fn inquire(&mut self, read: Read) -> Option<String> {
         self.interrupt();
         let questions = Queries::of(&read.model);
@@ -345,7 +344,7 @@ impl Supervisor {
         }
     }
 
-    /// Stops a query for a more urgent one.
+    /// Cancels the running query in favour of a more urgent one.
     pub(super) fn interrupt(&mut self) {
         let Some(mut queries) = self.known.queries.take() else { return };
         if let Some((asker, mut verdict)) = queries.rehearsal.take() {
@@ -355,8 +354,7 @@ impl Supervisor {
         self.known.end(queries, &self.events);
     }
 
-    /// Queries the machine for a configuration that is valid as text, for a dry run, and tells the
-    /// result.
+    /// Runs the lookups of a dry run whose text is valid, and then responds with the verdict.
     pub(super) fn dry_run_on_machine(
         &mut self,
         model: &Model,
@@ -384,8 +382,8 @@ impl Supervisor {
         }
     }
 
-    /// Refuses a configuration that uses a check that cannot be run or a key that cannot be read, unless
-    /// one has run with it: a misspelt path must neither disable a check nor cost an address.
+    /// Why a configuration is refused if it uses a check that cannot be run or a key that cannot be read, unless the
+    /// daemon has already run with that error. A misspelt path must neither disable a check nor cost an address.
     fn refusal_by_machine(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
         let is_known = |it: &Unusable| {
             self.known.questions.has_check(it, next)
@@ -397,7 +395,7 @@ impl Supervisor {
         Some(format!("{}: {what}: {why}", self.options.config.display()))
     }
 
-    /// The answers have arrived, or the query timed out.
+    /// Handles the results of a query that has ended or timed out.
     pub(super) fn answered(&mut self) {
         let Some(mut queries) = self.known.queries.take() else { return };
         let (questions, reload) = (std::mem::take(&mut queries.questions), queries.reload.take());
@@ -424,7 +422,7 @@ impl Supervisor {
         let Some(reload) = reload else {
             let pause = self.known.again.map_or(Duration::ZERO, |(_, pause)| pause);
             let changed = settled.outside != self.known.outside;
-            // A new user, owner or key counts from the next reload on, as it does where nothing is missing.
+            // A changed user, owner or key takes effect at the next reload, as it does when nothing is missing.
             if changed && self.known.lacks.is_subset(&settled.lacks) {
                 log::debug!("changes to scripts, users or keys take effect at the next reload");
                 self.known.again = Some(self.known.next_query(pause, now));
@@ -453,7 +451,7 @@ impl Supervisor {
         sys::memory::give_back();
     }
 
-    /// Handles timeouts, and repeats queries for missing answers.
+    /// Handles timeouts, and retries failed lookups.
     pub(super) fn handle_query_timeouts(&mut self, now: u64) {
         if self.known.poll_timeout().is_none_or(|at| at > now) || self.stopping {
             return;
@@ -476,7 +474,7 @@ impl Supervisor {
         }
     }
 
-    /// Sends the roles their current configuration with the new answers.
+    /// Sends the roles their current configuration with the new results.
     fn spread(&mut self) {
         log::info!("missing scripts, users or keys have been found; updating the roles");
         self.settings.renew(&self.known.outside);
@@ -486,7 +484,7 @@ impl Supervisor {
         }
     }
 
-    /// Puts the current answers into a role's part of the configuration.
+    /// Updates a role's part of the configuration with the current results.
     fn renew_share(&mut self, kind: Kind) -> io::Result<()> {
         let bytes = Mapped::of(&self.role(kind).configuration)?;
         let renewed = memfd::sealed_by("standfast-config", |to| {

@@ -29,29 +29,29 @@ use crate::reading::{self, Read};
 /// Time for a role to apply a configuration before another reload is accepted.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
-/// What is no new error in the next configuration: the errors of this one, without their positions, and what the
-/// machine lacks that this one needs too.
+/// The errors that do not count as new in the next configuration: those of this one, without their positions, and those
+/// that its own requirements would cause.
 pub(super) fn known_errors(read: &Read) -> HashSet<String> {
     let needs = needs(&read.model).map(|need| need.to_string());
     let sections = sections(&read.model).map(|(_, error)| error);
     read.errors().map(|finding| finding.message.clone()).chain(needs).chain(sections).collect()
 }
 
-/// The errors of the first configuration, and what the machine lacks for it.
+/// The errors of the first configuration, including its unmet requirements.
 pub(super) fn first_errors(read: &Read) -> HashSet<String> {
     read.errors().map(|finding| finding.message.clone()).chain(missing(&read.model)).collect()
 }
 
-/// What instances need of the machine: most go to FAULT without it.
+/// What an instance requires of the machine. Most instances go to FAULT without it.
 #[derive(Clone, Copy)]
 enum Need<'a> {
     Interface(&'a str),
-    /// The source of its adverts, and the keyword that says so.
+    /// The source address of adverts, and the keyword that sets it.
     Source(&'static str, IpAddr),
 }
 
 impl fmt::Display for Need<'_> {
-    /// What is said when it is missing.
+    /// The error message for a requirement that is not met.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Interface(name) => {
@@ -79,8 +79,8 @@ fn needs(model: &Model) -> impl Iterator<Item = Need<'_>> {
     interfaces.map(Need::Interface).chain(sources)
 }
 
-/// What is needed may appear later; but if it is missing in a new text, that is probably misspelt, or the file of
-/// another node.
+/// The error messages for the requirements that this machine does not meet. An interface or address may appear later,
+/// but in a new configuration it is probably misspelt, or the file belongs to another node.
 pub fn missing(model: &Model) -> Vec<String> {
     if model.global.dynamic_interfaces.is_some() {
         return Vec::new();
@@ -93,7 +93,7 @@ pub fn missing(model: &Model) -> Vec<String> {
     needs(model).filter(is_missing).map(|need| need.to_string()).collect()
 }
 
-/// The sections that `track_proxy` names, each with what is said when it is missing.
+/// The sections that `track_proxy` names, each with the error message for its absence.
 fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
     model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
         let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
@@ -104,7 +104,7 @@ fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
 }
 
 impl Supervisor {
-    /// SIGHUP.
+    /// Starts a reload, or queues one behind the current reload or upgrade.
     pub(super) fn reload(&mut self) {
         if self.stopping {
             return;
@@ -127,7 +127,7 @@ impl Supervisor {
         }
     }
 
-    /// The new configuration, or why its text is refused. Nothing that runs is changed.
+    /// The new configuration, or why its text is refused. The active configuration does not change.
     fn read_and_check(&mut self) -> Result<Read, String> {
         let read = reading::read(&self.options.config, &self.options)?;
         reading::log_findings(&read);
@@ -156,7 +156,7 @@ impl Supervisor {
         let Some(path) = &self.settings.check_log else { return };
         let public = Public::new(&read.sources);
         let text: String = read.findings.iter().map(|it| public.line(it) + "\n").collect();
-        // Only those of the last reload: scripts take an empty file for a good one.
+        // Keep only the findings of the last reload: scripts take an empty file for success.
         let file = sys::fsafe::append(path, 0o600).and_then(|file| file.set_len(0).map(|()| file));
         if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
             log::warn!("reload_check_config: {}: {error}", path.display());
@@ -168,13 +168,13 @@ impl Supervisor {
         read.errors().find(|error| !self.known_errors.contains(&error.message))
     }
 
-    /// For root: the finding for which a configuration is refused, with the values that it quotes.
+    /// For root: the finding for which a configuration is refused, including the values that it quotes.
     pub(super) fn error_in_full(&self, read: &Read) -> Option<String> {
         let error = read.fatal_error().or_else(|| self.new_error(read))?;
         Some(findings::render::line(error, &read.sources))
     }
 
-    /// Why a configuration is refused, if it is. This is published.
+    /// Why a configuration is refused, if it is. Unprivileged clients see this text.
     pub(super) fn objection(&self, read: &Read) -> Option<String> {
         let path = self.options.config.display();
         if read.is_empty && self.settings.wants_essential() {
@@ -194,8 +194,8 @@ impl Supervisor {
             })
     }
 
-    /// A newly tracked section that the running proxies do not have. Only then they are asked, which takes half a
-    /// second if one hangs. Where none answers, nothing can be said of the name.
+    /// The error for a newly tracked section that no running proxy has. The proxies are queried only for new sections,
+    /// because a hung one takes half a second. If no proxy responds, the name is accepted.
     fn unknown_section(&self, model: &Model) -> Option<String> {
         let mut new =
             sections(model).filter(|(_, error)| !self.known_errors.contains(error)).peekable();
@@ -206,7 +206,7 @@ impl Supervisor {
         Some(error)
     }
 
-    /// Warns about changed settings that need a restart.
+    /// The error for a changed setting that needs a restart.
     fn unchangeable(&self, new: &Settings) -> Option<String> {
         for (what, changed) in [
             ("net_namespace", new.namespace != self.settings.namespace),
@@ -220,7 +220,7 @@ impl Supervisor {
         None
     }
 
-    /// Sends a valid configuration to the roles. Returns why this failed.
+    /// Sends a valid configuration to the roles. Returns the reason on failure.
     pub(super) fn accept(&mut self, read: &Read) -> Option<String> {
         let settings = Settings::of(&read.model);
         let shares: io::Result<Vec<_>> =
@@ -255,7 +255,7 @@ impl Supervisor {
         None
     }
 
-    /// Gives the processes the names of new settings: monitors look for them.
+    /// Applies the process names of new settings, because monitoring searches for them.
     fn rename_processes(&self, new: &Settings) {
         sys::process::set_name(&new.name.clone().unwrap_or_else(process_name));
         for role in &self.roles {
@@ -281,15 +281,14 @@ impl Supervisor {
         let (generation, group) = (self.generation, self.settings.api_group_id);
         let role = self.role_mut(kind);
         if role.retiring {
-            // It is stopping. If it is needed again, it restarts with the new configuration.
+            // The role is stopping. If it is needed again, it restarts with the new configuration.
             return;
         }
         if role.runs() {
             role.listen(group);
         }
         if let Some(process) = &role.process {
-            // Also if it is not needed any more: it removes everything as in any reload, and then
-            // stops.
+            // A role that is no longer needed gets it too: it removes its objects as in any reload, and then stops.
             match process.reload(generation, &role.configuration, &role.sockets) {
                 Ok(()) => role.taking_over = !kind.is_on_demand,
                 Err(error) => {
@@ -298,7 +297,7 @@ impl Supervisor {
             }
         } else if wanted {
             role.restarts.reset_backoff();
-            // If it is about to restart, it gets the new configuration then.
+            // A role that is about to restart gets the new configuration then.
             role.taking_over = role.applied.is_some();
             if role.start_at.is_none() || !kind.is_essential {
                 role.start_at = Some(0);
@@ -312,7 +311,7 @@ impl Supervisor {
         }
     }
 
-    /// A role has applied the new configuration, or will when it starts.
+    /// Records that a role has applied the new configuration, or will when it starts.
     pub(super) fn taken_over(&mut self, kind: Kind) {
         let role = self.role_mut(kind);
         if !std::mem::take(&mut role.taking_over) {
@@ -331,9 +330,9 @@ impl Supervisor {
         }
     }
 
-    /// The reload timed out: another one is accepted.
+    /// Ends a reload that has timed out, so that another one can start.
     pub(super) fn reload_took_too_long(&mut self) {
-        // It ends below, and not in `taken_over`: its end may be the beginning of the next one.
+        // Finish the reload below and not for one of the roles, because finishing may start the next reload.
         self.reloading = None;
         for kind in Kind::all() {
             if self.role(kind).taking_over {
@@ -347,7 +346,7 @@ impl Supervisor {
         self.reload_done();
     }
 
-    /// All roles have finished.
+    /// Reports the result of the reload, and starts the next one if it is queued.
     fn reload_done(&mut self) {
         self.reloading = None;
         self.touch_reload_file(false);
@@ -361,16 +360,16 @@ impl Supervisor {
         }
     }
 
-    /// A daemon that was killed during a reload has left `reload_file`, and scripts wait until it is gone.
+    /// Removes a `reload_file` left by a daemon that was killed during a reload. Scripts wait until it is gone.
     pub(super) fn remove_stale_reload_file(&self) {
         if let Some(path) = &self.settings.reload_file {
             let _ = std::fs::remove_file(path);
         }
     }
 
-    /// `reload_file` exists during a reload.
+    /// Creates `reload_file` at the start of a reload, and removes it at the end.
     fn touch_reload_file(&mut self, begins: bool) {
-        // The new configuration may name another one.
+        // The new configuration may name another file.
         let path = if begins { self.settings.reload_file.clone() } else { self.reload_file.take() };
         let Some(path) = path else { return };
         let done = match begins {
@@ -383,7 +382,7 @@ impl Supervisor {
         self.reload_file = begins.then_some(path);
     }
 
-    /// The proxies of this machine call the same webhooks.
+    /// Publishes the webhooks for the proxies of this machine, which call them too.
     pub(super) fn publish_webhooks(&self) {
         if let Err(error) = Published::of(&self.options.config).set(&self.settings.webhooks) {
             log::warn!(
@@ -401,7 +400,7 @@ impl Supervisor {
             .map_or(0, |since| since.as_secs());
         let files = self.orders.running().files;
         let Some((main, included)) = files.split_first() else { return };
-        // If it cannot be made, writing into it says why.
+        // If this fails, writing the file reports the error.
         let _ = sys::fsafe::make_directory(directory, 0o700);
         let write = |ending: &str, text: &[u8]| {
             let name = format!("keepalived.conf.{stamp}.{}{ending}", self.generation);
@@ -410,7 +409,7 @@ impl Supervisor {
                 log::warn!("config_save_dir: {}: {error}", path.display());
             }
         };
-        // Byte for byte, unless `-f` has a pattern.
+        // Save an exact copy, unless `-f` is a pattern.
         let bytes = sys::fsafe::read(&self.options.config);
         write("", bytes.as_deref().unwrap_or(main.text.as_bytes()));
         if !included.is_empty() {

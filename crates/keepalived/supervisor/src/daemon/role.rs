@@ -17,89 +17,82 @@ use super::role_child::Process;
 use super::settings::Paths;
 use super::sockets::Sockets;
 
-/// The name of a state store. Other versions know a running daemon by it.
+/// The memfd name of a state store. Other versions recognise a running daemon by it.
 pub(super) const STORE: &str = "standfast-state";
 /// Number and interval of attempts to lock a pid file.
 const PID_FILE_TRIES: u32 = 50;
 const PID_FILE_PAUSE: Duration = Duration::from_millis(200);
 /// Interval of attempts to write a pid while the disk is full.
 pub(super) const PID_FILE_AGAIN: Duration = Duration::from_secs(5);
-/// Interval for looking whether a process is dying. It is the only reason for an idle supervisor to wake up.
+/// Interval for checking whether a process is exiting. It is the only reason for an idle supervisor to wake up.
 const LOOK: Duration = Duration::from_secs(5);
-/// The same while its end is awaited: at a stop, these waits add up.
+/// The shorter interval while a process is expected to exit. At a stop, these waits add up.
 const LOOK_FOR_END: Duration = Duration::from_millis(250);
-/// The first and the longest pause before clients are awaited again. Each failure is logged.
+/// The first and the maximum delay before retrying to listen for clients. Each failure is logged.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1000);
 
-/// Creates a role's part of a configuration.
-///
-/// # Errors
-/// Out of descriptors or memory.
+/// Writes a role's part of a configuration into a sealed memfd.
 pub(super) fn share(model: &Model, kind: Kind) -> io::Result<File> {
     sys::memfd::sealed_by("standfast-config", |to| (kind.share)(model, to))
 }
 
-/// A role, whether it runs or not.
+/// A role, with or without a running process.
 pub(super) struct Role {
     pub(super) kind: Kind,
-    /// Its part of the configuration.
+    /// The role's part of the latest configuration.
     pub(super) configuration: File,
-    /// The configuration that its state belongs to, until it has applied the latest.
+    /// The configuration that the saved state belongs to, until the role has applied the latest one.
     pub(super) applied: Option<File>,
-    /// Its process was started with that one, and has yet to apply the latest.
+    /// The process was started with [`Self::applied`], and has yet to apply the latest configuration.
     pub(super) catches_up: bool,
-    /// The addresses that it listens on.
+    /// The addresses that the supervisor listens on for the role.
     pub(super) addresses: Vec<Address>,
     pub(super) sockets: Sockets,
-    /// The pause after the next failure to await clients.
+    /// The delay after the next failure to listen for clients.
     listen_pause: Duration,
-    /// Its saved state, for restarts.
+    /// The role's saved state, which survives restarts.
     pub(super) store: File,
     pub(super) process: Option<Process>,
     pid_file: Option<PidFile>,
-    /// Time of the next attempt to lock the pid file, and the remaining number: after a killed
-    /// supervisor, its role holds it briefly.
+    /// The time of the next attempt to lock the pid file. The role of a killed supervisor holds the lock briefly.
     pid_file_at: Option<u64>,
     pid_file_tries: u32,
     pub(super) restarts: Restarts,
-    /// When it is to be started.
+    /// When to start a process.
     pub(super) start_at: Option<u64>,
-    /// Deadline for the first start to wait for a role of a killed supervisor.
+    /// Until when the first start waits for the role of a killed supervisor.
     pub(super) waits_until: Option<u64>,
     /// When a stopping process is killed.
     pub(super) kill_at: Option<u64>,
-    /// Whether it is applying a new configuration.
+    /// The role is applying a new configuration.
     pub(super) taking_over: bool,
-    /// It is no longer needed, and was told to stop while the daemon continues.
+    /// The role is no longer needed, and is stopping while the daemon continues.
     pub(super) retiring: bool,
-    /// Its process stops, and has taken its addresses away already.
+    /// The process is stopping, and has already removed its addresses.
     pub(super) withdrawn: bool,
-    /// Its process only removes what an earlier one left in the kernel.
+    /// The process only removes what an earlier one left in the kernel.
     pub(super) cleaning: bool,
-    /// Whether it has been ready since it was first needed.
+    /// The role has reported readiness since it was first needed.
     pub(super) ready: bool,
-    /// It reported that it cannot work here.
+    /// The role has reported that it cannot run on this machine.
     pub(super) hopeless: bool,
-    /// Its process belongs to the program before this one, and was killed to be replaced.
+    /// The process belongs to the previous binary, and was killed to be replaced.
     pub(super) outdated: bool,
-    /// Its state is that of a process of the program before.
+    /// The saved state was inherited from the previous binary.
     pub(super) continues: bool,
-    /// Its last process crashed or was replaced, and may have left objects in the kernel.
+    /// The last process crashed or was replaced, and may have left objects in the kernel.
     pub(super) died: bool,
-    /// How and when, for the journal of the next one.
+    /// How and when the last process died, for the journal of the next one.
     pub(super) death: Option<Death>,
-    /// Why a reload was refused, until a process of this role has noted it.
+    /// Why a reload was refused, until a process of this role has acknowledged it.
     refused: Option<String>,
-    /// Its status text for the service manager.
+    /// The role's status text for the service manager.
     pub(super) status: String,
 }
 
 impl Role {
     /// Creates a role without a process.
-    ///
-    /// # Errors
-    /// Out of descriptors or memory.
     pub(super) fn new(kind: Kind, model: &Model, paths: &Paths) -> io::Result<Self> {
         Ok(Self {
             kind,
@@ -133,15 +126,14 @@ impl Role {
         })
     }
 
-    /// Goes on with what the program before this one left: its state, and its process, which another
-    /// one replaces at once.
+    /// Takes over the role's state and process from the previous binary. The process is killed, and replaced at once.
     pub(super) fn take_over(&mut self, store: File, mut process: Option<Process>, now: u64) {
-        // One that had no work has its first start when a reload brings some.
+        // A role that never ran has its first start when a reload needs it.
         self.continues = process.is_some() || store.metadata().is_ok_and(|it| it.len() > 0);
         // Until the next process runs, a stop has to clean up.
         self.died = self.continues && !self.kind.is_on_demand;
         self.store = store;
-        // The old process is the last one that holds its interfaces. Its sockets are free when it is gone.
+        // Only the old process still holds the interfaces, so take them now. Its sockets are free once it has exited.
         let interfaces = self.addresses.iter().filter(|it| matches!(it, Address::Interface(_)));
         let interfaces: Vec<Address> = interfaces.cloned().collect();
         self.sockets = self.sockets.changed_to(&interfaces, None);
@@ -152,7 +144,7 @@ impl Role {
         self.process = process;
     }
 
-    /// Sets its latest configuration.
+    /// Sets the latest configuration.
     pub(super) fn configure(&mut self, configuration: File) {
         self.refused = None;
         let last = std::mem::replace(&mut self.configuration, configuration);
@@ -161,25 +153,25 @@ impl Role {
         }
     }
 
-    /// The configuration for its next process.
+    /// The configuration with which the next process starts.
     pub(super) fn first_configuration(&self) -> &File {
         self.applied.as_ref().unwrap_or(&self.configuration)
     }
 
-    /// It has applied the latest configuration, or has no state any more.
+    /// Records that the role has applied the latest configuration, or has no state any more.
     pub(super) fn is_up_to_date(&mut self) {
         (self.applied, self.catches_up) = (None, false);
     }
 
-    /// Binds the sockets that its configuration needs, and closes others. Members of `group` may
-    /// connect to unix sockets.
+    /// Binds the sockets that the configuration needs, and closes the others. Members of `group` may connect to unix
+    /// sockets.
     pub(super) fn listen(&mut self, group: Option<u32>) {
         self.sockets = self.sockets.changed_to(&self.addresses, group);
     }
 
-    /// Has the event loop tell when a first client connects, or schedules another attempt.
+    /// Registers the sockets so that the event loop reports the first client, or schedules another attempt.
     pub(super) fn await_client(&mut self, events: &EventLoop) {
-        // Not for a port: we would take it from its owner while that restarts.
+        // Do not retry a TCP port: that could take it from its owner during the owner's restart.
         let mut files = self.addresses.iter().filter(|it| matches!(it, Address::Unix(_)));
         let mut has_failed = files.any(|it| !self.sockets.has(it));
         let token = self.kind.token(Sign::Client);
@@ -194,22 +186,21 @@ impl Role {
         self.listen_pause = if has_failed { (2 * pause).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
     }
 
-    /// Leaves the clients to its process, or ends the waiting before other sockets are bound.
+    /// Stops waiting for clients, because a process accepts them or the sockets are about to change.
     pub(super) fn ignore_clients(&self, events: &EventLoop) {
         for socket in self.sockets.iter() {
             let _ = events.deregister(socket);
         }
     }
 
-    /// Whether it has a process.
     pub(super) fn runs(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Registers its new process.
+    /// Records a newly started process.
     pub(super) fn set_process(&mut self, process: Process, pid_file: Option<&Path>, now: u64) {
         let id = process.id();
-        // One that comes and goes with its clients is not worth a line each time.
+        // An on-demand role starts too often for a log line each time.
         let level = if self.kind.is_on_demand { log::Level::Debug } else { log::Level::Info };
         log::log!(level, "Starting {} child process, pid={id}", self.kind.child_name);
         self.process = Some(process);
@@ -245,7 +236,7 @@ impl Role {
         self.complete_pid_file(now);
     }
 
-    /// Writes the pid if the disk was full.
+    /// Retries writing the pid if the disk was full.
     fn complete_pid_file(&mut self, now: u64) {
         if self.pid_file.as_mut().is_some_and(|file| !file.complete()) {
             self.pid_file_at = Some(now + PID_FILE_AGAIN.as_nanos() as u64);
@@ -266,7 +257,7 @@ impl Role {
         self.kill_if_due(now);
     }
 
-    /// When [`Self::handle_timeout`], a start or a look at its process is due.
+    /// When [`Self::handle_timeout`], a start or a check of the process is due.
     pub(super) fn poll_timeout(&self, now: u64) -> Option<u64> {
         let pause = if self.kill_at.is_some() { LOOK_FOR_END } else { LOOK };
         let look = now + pause.as_nanos() as u64;
@@ -275,12 +266,12 @@ impl Role {
         [self.start_at, self.kill_at, look, flush, self.pid_file_at].into_iter().flatten().min()
     }
 
-    /// Sends a message to its process, if it has one.
+    /// Sends a message to the role's process, if there is one.
     pub(super) fn tell(&self, what: &ToRole) {
         if let Some(process) = &self.process
             && let Err(error) = process.tell(what)
         {
-            // The end of a process has a message of its own, unless it was planned.
+            // An unplanned exit is logged separately.
             let has_ended =
                 matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
             let level = if has_ended { log::Level::Debug } else { log::Level::Warn };
@@ -288,15 +279,14 @@ impl Role {
         }
     }
 
-    /// Tells its process the state of a BFD session.
+    /// Sends the state of a BFD session to the role's process.
     pub(super) fn tell_session(&mut self, name: &str, up: bool) {
         if let Some(process) = &mut self.process {
             process.tell_session(name, up);
         }
     }
 
-    /// Tells its process why a reload was refused. If that one dies before it has noted it, the next one learns
-    /// it.
+    /// Sends the reason for a refused reload. If the process dies before acknowledging it, the next one receives it.
     pub(super) fn refuse(&mut self, reason: String) {
         self.refused = Some(reason);
         self.tell_refusal();
@@ -304,7 +294,7 @@ impl Role {
 
     fn tell_refusal(&mut self) {
         if let (Some(reason), Some(process)) = (&self.refused, &self.process) {
-            // The end of one that does not listen is about to be reported.
+            // If sending fails, the exit of the process is about to be reported.
             let _ = process.tell(&ToRole::ReloadRefused { reason: reason.clone() });
         }
         if self.kind.is_on_demand {
@@ -312,25 +302,25 @@ impl Role {
         }
     }
 
-    /// Its process has noted why a reload was refused.
+    /// Records that the process has acknowledged a refused reload.
     pub(super) fn refusal_is_noted(&mut self) {
         self.refused = None;
     }
 
-    /// Tells its process to stop, and sets the timeout.
+    /// Asks the process to stop, and sets the timeout.
     pub(super) fn stop(&mut self, timeout: Duration, events: &EventLoop) {
         self.start_at = None;
         if self.process.is_none() || self.cleaning {
             return;
         }
-        // A process that cannot work here exits by itself, and may have ended already.
+        // A process that cannot run exits by itself, and may already have done so.
         if !self.hopeless {
             self.tell(&ToRole::Stop);
         }
         self.kill_at = Some(events.now() + timeout.as_nanos() as u64);
     }
 
-    /// Kills its process if the timeout has passed.
+    /// Kills the process if the stop timeout has passed.
     fn kill_if_due(&mut self, now: u64) {
         if self.kill_at.is_none_or(|at| at > now) {
             return;
@@ -342,7 +332,7 @@ impl Role {
         }
     }
 
-    /// Resets it after a planned stop while the daemon continues.
+    /// Resets the role after a planned stop while the daemon continues.
     pub(super) fn rest(&mut self) {
         self.pid_file = None;
         self.sockets = Sockets::default();
@@ -354,7 +344,7 @@ impl Role {
         self.status.clear();
     }
 
-    /// Its next process does not go on with the state of the last one.
+    /// Discards the saved state, so that the next process starts without it.
     pub(super) fn forget_state(&mut self) {
         if let Err(error) = self.store.set_len(0) {
             log::warn!("cannot clear the state store of the {} role: {error}", self.kind.word);
@@ -362,7 +352,6 @@ impl Role {
         self.is_up_to_date();
     }
 
-    /// Removes the pid file.
     pub(super) fn forget_pid(&mut self) {
         self.pid_file = None;
     }

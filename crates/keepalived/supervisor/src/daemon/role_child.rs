@@ -20,24 +20,21 @@ use super::queries::Known;
 use super::sessions::PendingStates;
 use super::sockets::Sockets;
 
-/// Time for a dying process to end. It cannot while one of its threads waits for a disk, but it does nothing any more.
+/// How long a dying process may take to exit. A thread that waits for a disk delays the exit, but runs no more code.
 const DYING: Duration = Duration::from_secs(1);
 
 /// The parameters of a new role process.
 pub(super) struct ProcessParameters<'a> {
     pub(super) kind: Kind,
-    /// The launch message.
     pub(super) launch: &'a [u8],
-    /// Its part of the configuration.
+    /// The role's part of the configuration.
     pub(super) configuration: &'a File,
-    /// Its listening sockets.
     pub(super) sockets: &'a Sockets,
-    /// The state store.
     pub(super) store: &'a File,
-    /// Its process name; `None`: the supervisor's.
+    /// The process name; `None`: the supervisor's.
     pub(super) name: Option<&'a str>,
-    /// Whether it inherits our standard output and error. Not in the background: a process that
-    /// reads ours to its end, as `$(keepalived)` does, must not wait for the role.
+    /// Whether the role inherits standard output and error. It must not in the background: a process that reads the
+    /// output to its end, as `$(keepalived)` does, would wait for the role.
     pub(super) foreground: bool,
 }
 
@@ -46,7 +43,7 @@ pub(super) struct Process {
     kind: Kind,
     pub(super) child: ChildHandle,
     untold: PendingStates,
-    /// It is dying: from this time on it counts as ended.
+    /// The process is dying, and counts as exited from this time on.
     given_up_at: Option<u64>,
 }
 
@@ -67,18 +64,18 @@ impl Process {
         let command = Command::itself()
             .name(birth.name.map_or_else(process_name, str::to_owned))
             .args([ROLE_WORD, birth.kind.word])
-            // The role does not read them. Who watches it may: Neutron looks for the id of its router there.
+            // The role ignores these arguments, but monitoring may need them: Neutron searches them for its router id.
             .args(std::env::args_os().skip(1))
             .stdout(output())
             .stderr(output())
-            // `killall -HUP keepalived` finds it before it reads signals.
+            // `killall -HUP keepalived` may reach the role before it has set up signal handling.
             .blocking(&Signal::ALL)
             .descriptor(birth.store.try_clone()?.into(), fd::STORE)
             .descriptor(launch.into(), fd::LAUNCH)
             .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL);
         let mut process = Self::new(birth.kind, ChildHandle::spawn(command, (ours, theirs))?);
         if let Err(error) = process.watch(events) {
-            // It would take us for gone, and remove what the next process of the role has set up.
+            // Otherwise the role would assume that the supervisor has died, and remove what its successor sets up.
             process.child.kill_and_wait();
             return Err(error);
         }
@@ -120,7 +117,7 @@ impl Process {
                 },
                 Ok(None) => return out,
                 Err(_) => {
-                    // The pidfd reports its end; a broken channel would be reported forever.
+                    // The pidfd reports the exit; a broken channel would stay readable forever.
                     let _ = events.deregister(&self.child.channel);
                     return out;
                 }
@@ -136,12 +133,12 @@ impl Process {
         self.send(what, &[])
     }
 
-    /// Tells the state of a BFD session, as soon as the channel has room.
+    /// Sends the state of a BFD session as soon as the channel has room.
     pub(super) fn tell_session(&mut self, name: &str, up: bool) {
         self.untold.tell(name, up, &self.child.channel);
     }
 
-    /// Sends the states that found no room.
+    /// Sends the session states that were queued while the channel was full.
     pub(super) fn flush(&mut self) {
         self.untold.flush(&self.child.channel);
     }
@@ -152,17 +149,11 @@ impl Process {
     }
 
     /// Sends a message with a descriptor.
-    ///
-    /// # Errors
-    /// As [`Self::tell`].
     pub(super) fn hand(&self, what: &ToRole, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         self.send(what, &[descriptor])
     }
 
     /// Sends a new configuration.
-    ///
-    /// # Errors
-    /// As [`Self::tell`].
     pub(super) fn reload(
         &self,
         generation: u64,
@@ -183,17 +174,18 @@ impl Process {
         }
         if let Err(error) = self.child.kill() {
             log::error!("cannot kill the {} role: {error}", self.kind.word);
-            // It has become nobody, and we lack `CAP_KILL`. But a role ends when its supervisor seems gone.
+            // The role has switched to the user `nobody`, and the supervisor lacks `CAP_KILL`. A role also exits when
+            // its channel is closed.
             let _ = self.child.channel.hang_up();
         }
     }
 
-    /// One that is started on demand writes to no disk, and the next one needs its ports.
+    /// An on-demand role is always awaited: it writes to no disk, and its successor needs its ports.
     fn may_be_given_up(&self) -> bool {
         !self.kind.is_on_demand
     }
 
-    /// Whether it counts as ended, because it has been dying for too long.
+    /// Whether the process counts as exited, because it has been dying for too long.
     pub(super) fn is_given_up(&mut self, now: u64) -> bool {
         if self.given_up_at.is_none() && self.may_be_given_up() && self.child.process.is_ending() {
             self.given_up_at = Some(now + DYING.as_nanos() as u64);
@@ -201,12 +193,12 @@ impl Process {
         self.given_up_at.is_some_and(|at| at <= now)
     }
 
-    /// When [`Self::is_given_up`] is to be asked again: at `look`, unless it is known to be dying.
+    /// When [`Self::is_given_up`] is due: at `next_check`, unless the process is known to be dying.
     pub(super) fn poll_timeout(&self, look: u64) -> Option<u64> {
         self.given_up_at.or(self.may_be_given_up().then_some(look))
     }
 
-    /// Its exit status, if it has ended. Otherwise it is left to `known`, which reaps it.
+    /// Returns the exit status if the process has exited. Otherwise `lookups` reaps it later.
     pub(super) fn end(mut self, known: &mut Known, events: &EventLoop) -> Option<ExitStatus> {
         self.child.deregister(events);
         let status = self.child.process.try_wait().ok()?;

@@ -16,7 +16,7 @@ use super::sockets::Sockets;
 use super::{Supervisor, exit, journals, log_options};
 use crate::options::Only;
 
-/// Timeout and interval for waiting until a predecessor has ended.
+/// Timeout and interval for waiting until the role of a killed supervisor has exited.
 const PREDECESSOR: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -70,7 +70,7 @@ impl Supervisor {
     /// that might be the same.
     fn postponed(&mut self, kind: Kind, now: u64) -> bool {
         let role = &mut self.roles[kind.place()];
-        // After a crash or an upgrade the predecessor was our own process, and has ended.
+        // After a crash or an upgrade, the predecessor was a child of this supervisor and has already exited.
         if !kind.waits_for_predecessor || role.restarts.total_crashes() > 0 || role.continues {
             return false;
         }
@@ -116,7 +116,7 @@ impl Supervisor {
                     role.tell_session(name, up);
                 }
                 if self.options.only == Some(Only::Vrrp) {
-                    // The virtual servers are not this daemon's.
+                    // This daemon does not manage the virtual servers.
                     role.tell_session(IPVS, true);
                 }
                 role.catches_up = role.applied.is_some() && !release;
@@ -139,8 +139,8 @@ impl Supervisor {
         }
     }
 
-    /// Takes away what a dead process has left, without another one. The next one begins anew: meanwhile another
-    /// node has taken over. If that fails for an essential role, a new daemon has to do it.
+    /// Removes what a dead process has left, without starting another one. The next process starts without state,
+    /// because another node has taken over meanwhile. If this fails for an essential role, the daemon exits.
     fn take_away(&mut self, kind: Kind) {
         if self.remove_leftovers(kind) {
             let role = self.role_mut(kind);
@@ -163,8 +163,8 @@ impl Supervisor {
         false
     }
 
-    /// What stays when a role ends. `-V` and `-I` are for the end of the daemon: a clean-up (`release`) before it
-    /// removes what a reload has taken out. A daemon that fails lets its addresses go, for another node.
+    /// What stays in the kernel when a role exits. `-V` and `-I` apply only when the daemon stops: an earlier cleanup
+    /// (`release`) removes what a reload has dropped. A failing daemon releases its addresses for another node.
     fn keeps(&self, release: bool) -> Keep {
         let is_planned = self.stopping && self.exit == exit::OK;
         Keep {
@@ -173,7 +173,7 @@ impl Supervisor {
         }
     }
 
-    /// The launch message.
+    /// Encodes the launch message.
     fn launch(&self, kind: Kind, release: bool) -> io::Result<Vec<u8>> {
         let keep = self.keeps(release);
         let launch = Launch {
@@ -231,7 +231,7 @@ impl Supervisor {
             match message {
                 FromRole::Ready => self.role_mut(kind).ready = true,
                 FromRole::RefusalNoted => self.role_mut(kind).refusal_is_noted(),
-                // A late answer: that to the latest configuration follows.
+                // Ignore a late response. The response to the latest configuration follows.
                 FromRole::Reloaded { generation } | FromRole::ReloadFailed { generation, .. }
                     if generation != self.generation => {}
                 FromRole::Reloaded { .. } => {
@@ -275,16 +275,16 @@ impl Supervisor {
         }
     }
 
-    /// Holds the FIFOs that are at the configured paths now, and no others.
+    /// Keeps open the FIFOs that are at the configured paths now, and closes the others.
     pub(super) fn hold_fifos(&mut self) {
         let paths = self.settings.fifos.iter().map(PathBuf::as_path);
-        // Before the earlier descriptors are closed: they may be the last ones.
+        // Open the FIFOs before closing the earlier descriptors, which may be the last open ones.
         let held: Vec<_> = paths.filter_map(hold_fifo).collect();
         self.fifos.clear();
         self.fifos.extend(held);
     }
 
-    /// Passes the state of a BFD session on: one role has the sessions, and others follow them.
+    /// Forwards the state of a BFD session from the role that runs it to the other roles.
     fn pass_session(&mut self, from: Kind, name: String, up: bool) {
         for role in self.roles.iter_mut().filter(|role| role.kind != from) {
             role.tell_session(&name, up);
@@ -299,13 +299,13 @@ impl Supervisor {
         }
     }
 
-    /// A role reported that it cannot work here; it exits.
+    /// Handles a role's report that it cannot run on this machine and is exiting.
     fn cannot_work(&mut self, kind: Kind, reason: &str) {
         log::error!("the {} role cannot run on this machine: {reason}", kind.word);
         let needed = [Capability::NetAdmin, Capability::NetRaw];
         let permitted = needed.into_iter().all(caps::has);
         let role = self.role_mut(kind);
-        // It has worked here, so it probably lacks a thread or a descriptor for the moment: its end counts as a crash.
+        // The role has run before, so it is probably short of threads or descriptors. Its exit counts as a crash.
         if permitted && (role.ready || role.continues) {
             return;
         }
@@ -317,7 +317,7 @@ impl Supervisor {
         self.stop_roles();
     }
 
-    /// Goes on without processes that are dying and do not end: their addresses must not stay without adverts.
+    /// Continues without processes that are dying but do not exit: their addresses must not stay without adverts.
     pub(super) fn give_up_dying(&mut self, now: u64) {
         for kind in Kind::all() {
             if self.role_mut(kind).process.as_mut().is_some_and(|it| it.is_given_up(now)) {
@@ -333,7 +333,7 @@ impl Supervisor {
         }
     }
 
-    /// Handles the end of a role's process.
+    /// Reaps a role's process, and restarts the role or cleans up after it.
     fn ended(&mut self, kind: Kind) {
         // Read its last messages first.
         self.hear_role(kind);
@@ -348,7 +348,7 @@ impl Supervisor {
         }
         if std::mem::take(&mut role.cleaning) {
             if !ended.is_some_and(|status| status.success()) {
-                // On a machine that is short of time or memory another process would fail as well.
+                // On a machine that is short of CPU time or memory, another process would fail too.
                 log::error!(
                     "the cleanup process for the {} role failed; cleaning up in the supervisor",
                     kind.word
@@ -356,7 +356,7 @@ impl Supervisor {
                 self.remove_leftovers(kind);
             }
             if self.stopping && self.role_mut(kind).applied.take().is_some() {
-                // It may have died when it had applied a part of the latest configuration.
+                // The role may have died after applying a part of the latest configuration.
                 self.clean_up(kind);
             } else {
                 self.stopped(kind);
@@ -366,10 +366,10 @@ impl Supervisor {
         if self.stopping || role.retiring {
             match ended {
                 Some(status) if status.success() => self.stopped(kind),
-                // It reported that it cannot work here, and it never did, nor before an upgrade.
+                // The role cannot run on this machine and never has, not even before an upgrade.
                 _ if role.hopeless && !role.ready && !role.continues => self.stopped(kind),
                 _ => {
-                    // It was killed while stopping.
+                    // The role was killed while stopping.
                     log::error!(
                         "the {} role did not stop properly; cleaning up after it",
                         kind.word
@@ -381,7 +381,7 @@ impl Supervisor {
         }
         self.orders.forget(kind);
         if kind.is_on_demand && ended.is_some_and(|status| status.success()) {
-            // It has no more clients.
+            // The role has no more clients.
             role.start_at = Some(0);
             return;
         }
@@ -403,13 +403,12 @@ impl Supervisor {
             self.after_death(kind, uptime);
         }
         if self.role(kind).applied.is_none() {
-            // It restarts with the new configuration.
+            // The role restarts with the new configuration.
             self.taken_over(kind);
         }
     }
 
-    /// The process of the program before this one has ended: another one takes its place, or removes
-    /// what it left.
+    /// Handles the exit of the previous binary's process: a new one replaces it, or removes what it has left.
     fn goes_on(&mut self, kind: Kind) {
         if self.wants(kind) {
             self.role_mut(kind).start_at = Some(0);
@@ -489,8 +488,8 @@ impl Supervisor {
         let timeout = self.settings.child_wait;
         let mut running = self.roles.iter_mut().filter(|role| role.runs());
         let Some(first) = running.next() else { return };
-        // The services need not wait for the end of its process: its reader of `notify_fifo` waits for their
-        // last lines. Roles that only show the others stay until these have ended.
+        // The services need not wait for the first role to exit: its `notify_fifo` reader waits for their last lines.
+        // Roles that only report on the others stop last.
         let second = running.next().filter(|role| first.withdrawn && role.kind.alone.is_some());
         for role in [Some(first), second].into_iter().flatten() {
             if role.kill_at.is_none() {
@@ -522,7 +521,7 @@ impl Supervisor {
         }
     }
 
-    /// A role has stopped as planned, with everything removed.
+    /// Handles a role that has stopped as planned, with all its objects removed.
     fn stopped(&mut self, kind: Kind) {
         if self.stopping {
             return;
@@ -531,7 +530,7 @@ impl Supervisor {
         role.rest();
         role.taking_over = false;
         if self.wants(kind) {
-            // A reload needs it again.
+            // A reload has made the role necessary again.
             self.role_mut(kind).start_at = Some(0);
         }
         self.reload_done_if_answered();

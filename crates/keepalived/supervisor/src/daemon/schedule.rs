@@ -14,16 +14,15 @@ use crate::calendar::{at_local, at_utc};
 /// Event loop token: the file has changed.
 pub(super) const RELOAD_TIME: Token = Token(7);
 
-/// How long to wait at once: the wall clock may be set meanwhile.
+/// The longest single wait, because the wall clock may be set meanwhile.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const DAY: u64 = 24 * 3600;
 
 /// `reload_time_file` and `reload_repeat`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReloadTime {
-    /// The file.
     pub(crate) file: PathBuf,
-    /// It stays after the reload, and a time without a date holds every day.
+    /// The file is kept after the reload, and a time without a date applies every day.
     pub(crate) repeat: bool,
 }
 
@@ -45,7 +44,7 @@ impl Schedule {
 }
 
 impl Supervisor {
-    /// Takes up the settings of a new configuration, and what the file says now.
+    /// Applies the settings of a new configuration, and reads the file.
     pub(super) fn watch_reload_time(&mut self) {
         let wanted = &self.settings.reload_time;
         if self.schedule.watched.as_ref().map(|(known, _)| known) != wanted.as_ref() {
@@ -70,7 +69,7 @@ impl Supervisor {
         self.read_reload_time();
     }
 
-    /// The file may have changed.
+    /// Rereads the file if it has changed.
     pub(super) fn reload_time_changed(&mut self) {
         let watch = self.schedule.watched.as_mut().and_then(|(_, watch)| watch.as_mut());
         if watch.is_some_and(|watch| !watch.changed().is_empty()) {
@@ -112,7 +111,7 @@ impl Supervisor {
         self.schedule.at = at;
     }
 
-    /// Reloads if it is time.
+    /// Reloads if the scheduled time has come.
     pub(super) fn scheduled_reload(&mut self) {
         if self.stopping || self.schedule.at.is_none_or(|at| sys::clock::unix_now().as_secs() < at)
         {
@@ -136,7 +135,7 @@ fn first_line(file: &Path) -> io::Result<String> {
     Ok(start.lines().next().unwrap_or_default().to_owned())
 }
 
-/// The first moment after `now` that a text names, in seconds since 1970.
+/// The first time after `now` that matches the text, in seconds since 1970.
 fn next(text: &str, now: u64) -> Option<u64> {
     let (text, utc) = text.strip_suffix('Z').map_or((text, false), |text| (text, true));
     let at = |year: i64, month: u64, day: u64, time: u64| match utc {
@@ -159,7 +158,7 @@ fn next(text: &str, now: u64) -> Option<u64> {
         let today = now - now % DAY + time;
         return Some(if today > now { today } else { today + DAY });
     }
-    // Noon of tomorrow is tomorrow, also where a day has 23 or 25 hours.
+    // 24 hours after noon is always on the next day, even if a day has 23 or 25 hours.
     let today = Local::of(now);
     let noon = at_local(today.year.into(), today.month.into(), today.day.into(), DAY / 2)?;
     [today, Local::of(noon + DAY)]

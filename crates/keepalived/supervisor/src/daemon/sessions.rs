@@ -11,7 +11,7 @@ use sys::channel::Channel;
 /// Interval of attempts while the channel is full.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The latest state of each session that a process has not been told.
+/// The latest state of each session that has not been sent to a process yet.
 #[derive(Default)]
 pub(super) struct PendingStates(BTreeMap<String, bool>);
 
@@ -22,7 +22,7 @@ impl PendingStates {
         self.flush(channel);
     }
 
-    /// Sends as many as the channel takes.
+    /// Sends as many states as the channel accepts.
     pub(super) fn flush(&mut self, channel: &Channel) {
         while let Some(entry) = self.0.first_entry() {
             let message = ToRole::Session { name: entry.key().clone(), up: *entry.get() };

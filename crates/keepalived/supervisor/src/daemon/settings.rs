@@ -53,7 +53,7 @@ pub(crate) struct Settings {
     pub(crate) save_dir: Option<PathBuf>,
     /// The notify FIFOs of all roles.
     pub(crate) fifos: Vec<PathBuf>,
-    /// For the proxies of this machine.
+    /// The webhooks, which are published for the proxies of this machine.
     pub(crate) webhooks: Webhooks,
     /// The SNMP master agent's unix socket.
     pub(crate) snmp_master: Option<PathBuf>,
@@ -65,7 +65,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Takes the settings from a model. Scripts are resolved with the answers about the machine.
+    /// Takes the settings from a model. Scripts are resolved with the model's lookup results.
     pub(crate) fn of(model: &Model) -> Self {
         let global = &model.global;
         let mut notices = Vec::new();
@@ -147,7 +147,7 @@ impl Settings {
         }
     }
 
-    /// Uses new answers about the machine.
+    /// Applies new lookup results.
     pub(crate) fn renew(&mut self, known: &Outside) {
         self.api_group_id = self.api_group.as_ref().and_then(|name| group_id(name, known));
     }
@@ -182,8 +182,8 @@ pub(crate) struct PidFiles<'a> {
 }
 
 impl Paths {
-    /// Keepalived's paths, unless the command line sets others. The socket is in /run/standfast, or
-    /// beside a pid file in another place, so that several daemons can run on one machine.
+    /// Keepalived's paths, unless the command line sets others. The socket is in /run/standfast, or beside the pid file
+    /// of `-p`, so that several daemons can run on one machine.
     pub(crate) fn new(settings: &Settings, given: PidFiles<'_>, namespace: Option<&str>) -> Self {
         let suffix = settings.instance.as_ref().map(|name| format!("_{name}")).unwrap_or_default();
         let directory = match namespace {
@@ -211,8 +211,8 @@ impl Paths {
     }
 }
 
-/// Where a pid file of the command line is, if the network namespace moves it: Keepalived mounts the directory of the
-/// namespace over /run/keepalived for itself, so that daemons with the same command line run side by side.
+/// The path of a pid file from the command line, if the network namespace changes it. Keepalived mounts the namespace's
+/// directory over /run/keepalived, so that daemons with the same command line can run side by side.
 pub(super) fn moved_for(namespace: Option<&str>, file: &Path) -> Option<PathBuf> {
     let directory = file.parent()?;
     ["/run/keepalived", "/var/run/keepalived"].into_iter().find(|it| directory == Path::new(it))?;
@@ -243,7 +243,7 @@ mod tests {
         let spaced = Paths::new(&Settings::default(), PidFiles::default(), Some("red"));
         assert_eq!(spaced.pid, Path::new("/run/keepalived/red/keepalived.pid"));
         assert_eq!(pid(&spaced, "failover"), "/run/keepalived/red/vrrp.pid");
-        // Also those of the command line, if they are in that directory.
+        // So do pid files from the command line, if they are in that directory.
         for (given, namespace, path) in [
             ("/run/keepalived/k.pid", Some("red"), "/run/keepalived/red/k.pid"),
             ("/var/run/keepalived/k.pid", Some("red"), "/run/keepalived/red/k.pid"),

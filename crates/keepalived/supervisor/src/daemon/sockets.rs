@@ -21,10 +21,11 @@ impl Sockets {
     /// Binds new addresses and keeps existing sockets that clients can reach. Failures are logged and the socket is left
     /// out, without affecting the others. Members of `group` may connect to unix sockets.
     pub(super) fn changed_to(&self, wanted: &[Address], group: Option<u32>) -> Self {
-        // The role holds them until its reload, and `0.0.0.0` cannot be bound beside another address of its port.
+        // Stop listening on dropped addresses first: the role keeps their sockets until its reload, and `0.0.0.0`
+        // cannot be bound beside another address with the same port.
         for (address, socket) in &self.0 {
             if matches!(address, Address::Tcp(_)) && !wanted.contains(address) {
-                // A failure shows when the port is bound.
+                // If this fails, binding the port reports the error.
                 let _ = sys::accept::stop_listening(socket);
             }
         }
@@ -83,7 +84,7 @@ pub(super) struct Listener {
 #[derive(Debug)]
 struct File {
     path: PathBuf,
-    /// Device and inode number: somebody else may have replaced it.
+    /// Device and inode number, to detect that another process has replaced the file.
     id: (u64, u64),
 }
 
@@ -98,7 +99,7 @@ impl Listener {
         match address {
             Address::Tcp(address) => {
                 let socket = match TcpListener::bind(address) {
-                    // At boot it may come later, and the virtual IP belongs to the MASTER.
+                    // At boot the address may be added later, and only the MASTER has a virtual IP.
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                         log::warn!("{}: this machine does not have the address yet", address.ip());
                         sys::accept::listen_ahead(*address)?
@@ -112,7 +113,7 @@ impl Listener {
                 if let Some(directory) = path.parent() {
                     sys::fsafe::make_public_directory(directory)?;
                 }
-                // The pid file says that no other daemon uses this path.
+                // The locked pid file proves that no other daemon uses this path.
                 match fs::symlink_metadata(path) {
                     Ok(found) if found.file_type().is_socket() => fs::remove_file(path)?,
                     Ok(_) => {
@@ -129,7 +130,7 @@ impl Listener {
         }
     }
 
-    /// Whether its file or interface is still there, if it has one.
+    /// Whether the socket's file or interface still exists, if it has one.
     fn is_reachable(&self, address: &Address) -> bool {
         match address {
             Address::Interface(name) => sys::tun::is_held(self.as_fd(), name),
@@ -140,7 +141,7 @@ impl Listener {
     /// Lets only root and the members of a group connect to a unix socket.
     fn admit(&self, group: Option<u32>) -> io::Result<()> {
         let Some(File { path, .. }) = &self.file else { return Ok(()) };
-        // A look needs no descriptor: the socket must not be lost while there is none.
+        // Check first, which needs no descriptor: running out of descriptors must not lose the socket.
         let found = fs::symlink_metadata(path)?;
         let mode = if group.is_some() { 0o660 } else { 0o600 };
         if found.mode() & 0o777 == mode && group.is_none_or(|it| it == found.gid()) {
@@ -148,10 +149,10 @@ impl Listener {
         }
         sys::fsafe::set_socket_access(path, Some(0o600), None, None)?;
         if group.is_some() {
-            // One after the other: the mode is for that group alone.
+            // Change the group before the mode, which must apply only to that group.
             match sys::fsafe::set_socket_access(path, None, None, group) {
                 Ok(()) => sys::fsafe::set_socket_access(path, Some(0o660), None, None)?,
-                // Its owner still needs it, as for `systemctl reload`.
+                // Keep the socket: its owner still needs it, for example for `systemctl reload`.
                 Err(error) => {
                     log::error!("{}: cannot give api_group access: {error}", path.display());
                 }
@@ -217,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_role_accepts_on_sockets_that_the_supervisor_bound() {
-        // More than go with one message.
+        // More sockets than fit into one message.
         let addresses: Vec<Address> =
             (1..=10).map(|host| Address::Tcp(([127, 0, 0, host], 0).into())).collect();
         let first = Sockets::default().changed_to(&addresses[..9], None);
@@ -232,7 +233,7 @@ mod tests {
         let (kept, gone) = (port(&first, 0), port(&first, 1));
         assert!(is_served(&frame, kept));
 
-        // A reload: one stays, the others go, and one is new.
+        // A reload keeps one address, drops the others and adds a new one.
         let second = first.changed_to(&[addresses[0].clone(), addresses[9].clone()], None);
         drop(first);
         second.pass(&ours).unwrap();
@@ -244,7 +245,7 @@ mod tests {
         assert_eq!(addresses_now, [&addresses[0], &addresses[9]]);
         assert!(is_served(&frame, kept));
         assert!(TcpStream::connect(("127.0.0.2", gone)).is_err());
-        // The next life of the role begins with the same ones.
+        // The role's next process gets the same sockets.
         assert_eq!(port(&second, 0), kept);
     }
 
@@ -268,10 +269,10 @@ mod tests {
         UnixStream::connect(&path).unwrap();
         let second = Sockets::default().changed_to(&wanted, Some(sys::users::own_ids().1));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
-        // It is somebody else's by now.
+        // The path now belongs to the second socket.
         drop(first);
         UnixStream::connect(&path).unwrap();
-        // A cleaner of directories has removed it: the next reload brings it back.
+        // After a tmpfiles cleaner has removed the socket, the next reload recreates it.
         fs::remove_dir_all(path.parent().unwrap()).unwrap();
         let third = second.changed_to(&wanted, None);
         drop(second);

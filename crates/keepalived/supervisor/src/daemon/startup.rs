@@ -29,8 +29,8 @@ pub(super) enum PendingSignal {
     Stop,
 }
 
-/// Waits while the daemon of this pid file stops. `kill …; sleep 2; keepalived` would otherwise leave none: scripts,
-/// mail and the wait for a successor can make our stop longer than Keepalived's.
+/// Waits while the daemon of this pid file is stopping. Otherwise `kill …; sleep 2; keepalived` would leave no daemon:
+/// scripts, e-mail and the wait for a successor can make a stop take longer than in Keepalived.
 pub(super) fn await_stopping_daemon(pid_file: &Path) {
     if sys::pidfile::is_ending(pid_file) {
         log::info!(
@@ -75,10 +75,7 @@ pub(super) fn run(
     Ok(heard)
 }
 
-/// Waits for an event of `token`, a deadline, or a signal to stop. Signals stay unread unless the loop tells of them.
-///
-/// # Errors
-/// The event loop failed.
+/// Waits for an event of `token`, a deadline, or a stop signal. Signals are read only if the event loop reports them.
 pub(super) fn wait(
     token: Token,
     until: Option<u64>,

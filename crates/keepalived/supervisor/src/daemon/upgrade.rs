@@ -36,27 +36,27 @@ use super::{ORIGINAL, Supervisor, queries};
 use crate::options::{Action, parse};
 use crate::reading::{self, Read, Text};
 
-/// The part of the handover message for accepted errors. JSON may need six bytes for one.
+/// The maximum size of the accepted errors in the handover message. JSON may need six bytes for each byte.
 const ERROR_BYTES: usize = 100_000;
 
-/// Time for the client to get its answer: the process that speaks with it ends with this program.
+/// Time for the client to receive its response, because the upgrade kills the console process that sends it.
 const ANSWERING: Duration = Duration::from_millis(100);
 
-/// Timeout and interval for waiting until a role has ended that nobody takes over.
+/// Timeout and interval for waiting until a role that is not taken over has exited.
 const ENDING: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Event loop token: the installed program has answered.
+/// Event loop token: the upgrade check has exited.
 const TRIED: Token = Token(6);
 
-/// How far an upgrade is. A reload waits for its end.
+/// The stage of an upgrade. A reload waits until the upgrade has ended.
 pub(super) enum Upgrading {
-    /// The installed program is asked whether it could run. A client waits for what comes of it.
+    /// The installed binary is checking whether it can run. A client waits for the result.
     Asked { check: UpgradeCheck, asker: Requester },
-    /// It could. The check scripts of these roles have got SIGTERM, and may have a lock to remove. The end of their
-    /// role would send them another one, which breaks that off.
+    /// The check has passed. The check scripts of these roles have received SIGTERM, and may need time to remove a
+    /// lock. Killing their role would send them another SIGTERM, which interrupts that.
     EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Requester },
-    /// The client has its answer: at this time the program takes over.
+    /// The client has received its response, and the installed binary takes over at this time.
     Decided { at: u64, program: PathBuf },
 }
 
@@ -71,37 +71,36 @@ impl Upgrading {
     }
 }
 
-/// What a program leaves to the one that it becomes. Fields are added, never renamed.
+/// What a supervisor passes to the binary that it executes. Fields are added, never renamed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Predecessor {
-    /// Its version.
     pub(super) version: String,
-    /// Generation of its configuration.
+    /// The generation of the active configuration.
     pub(super) generation: u64,
-    /// The directory that it was started in: relative paths of the command line begin there.
+    /// The directory in which the daemon was started. Relative paths on the command line start there.
     directory: PathBuf,
     /// The level of detail in the log.
     pub(super) detail: u8,
-    /// Descriptor of the text of its configuration, which may be long.
+    /// The descriptor of a file with the active configuration's text, which may be long.
     configuration: RawFd,
-    /// The kernel's pattern of core dumps before `--core-dump-pattern`.
+    /// The value of `kernel.core_pattern` before `--core-dump-pattern` changed it.
     pub(super) core_pattern: Option<String>,
-    /// Its id for `@ID` lines.
+    /// The id for `@ID` lines.
     pub(super) config_id: Option<String>,
     /// Errors that a rollback may bring back.
     pub(super) accepted_errors: Vec<String>,
     roles: Vec<Left>,
-    /// Its other processes, which end by themselves: pid and descriptor.
+    /// The pid and pidfd of each helper process. These exit by themselves.
     abandoned: Vec<(u32, RawFd)>,
 }
 
-/// A role of the old program.
+/// A role of the previous binary.
 #[derive(Debug, Serialize, Deserialize)]
 struct Left {
     role: String,
-    /// Descriptor of its state store.
+    /// The descriptor of the state store.
     store: RawFd,
-    /// Its process, if it runs: pid, and the descriptors of process and channel.
+    /// The role's process, if it is running.
     process: Option<InheritedChild>,
 }
 
@@ -115,7 +114,7 @@ impl HandoverMessage for Predecessor {
 }
 
 impl Predecessor {
-    /// The text of its configuration. Only the first call gets it.
+    /// Takes the text of the active configuration. Only the first call succeeds.
     pub(super) fn configuration(&self) -> Option<Text> {
         sys::inherited::take(self.configuration)
             .and_then(|file| upgrade::unseal(&file.into(), Format::Handover))
@@ -125,13 +124,13 @@ impl Predecessor {
             .ok()
     }
 
-    /// Its processes that are only to be reaped. Only the first call gets them.
+    /// Takes the processes that only need to be reaped. Only the first call returns them.
     pub(super) fn abandoned(&self) -> impl Iterator<Item = Child> {
         self.abandoned.iter().filter_map(|&(pid, pidfd)| upgrade::inherit_process(pid, pidfd).ok())
     }
 
-    /// This program cannot run: ends the roles one after the other, as a stop does. A service manager kills those
-    /// that outlive us, and their addresses would stay. It needs no new descriptor.
+    /// Stops the roles one after the other, because this binary cannot run. A service manager would kill roles that
+    /// outlive the supervisor, and their addresses would stay. This needs no new descriptor.
     pub(super) fn end_roles(&self) {
         for (pid, process, channel) in self.roles.iter().filter_map(|left| left.process) {
             let Ok(child) = upgrade::inherit_process(pid, process) else { continue };
@@ -144,7 +143,7 @@ impl Predecessor {
         }
     }
 
-    /// The state store of a role, and its process if it has one; `None`: it is a new kind of role.
+    /// A role's state store and process; `None`: the previous binary did not have this role.
     fn role(&self, kind: Kind, events: &EventLoop) -> io::Result<Option<(File, Option<Process>)>> {
         let Some(left) = self.roles.iter().find(|left| left.role == kind.word) else {
             return Ok(None);
@@ -155,7 +154,7 @@ impl Predecessor {
 }
 
 impl Supervisor {
-    /// Takes over a role from the program before.
+    /// Takes over a role from the previous binary.
     pub(super) fn take_over(&mut self, predecessor: &Predecessor, kind: Kind) {
         let now = self.events.now();
         match predecessor.role(kind, &self.events) {
@@ -168,7 +167,7 @@ impl Supervisor {
         }
     }
 
-    /// Asks the installed program whether it can take over.
+    /// Asks the installed binary whether it can take over.
     pub(super) fn upgrade(&mut self, asker: Requester) {
         let begun = self.can_be_replaced().and_then(|read| {
             let mut missing = missing(&read.model);
@@ -188,7 +187,7 @@ impl Supervisor {
         self.answer(asker, &Upgrade { version: env!("CARGO_PKG_VERSION").to_owned(), refused });
     }
 
-    /// Has the roles with checks end their scripts.
+    /// Asks the roles that run checks to end their scripts.
     fn end_checks(&mut self, program: PathBuf, asker: Requester, now: u64) {
         let mut roles = Vec::new();
         for role in self.roles.iter().filter(|role| role.kind.alone.is_some() && role.runs()) {
@@ -199,7 +198,7 @@ impl Supervisor {
         self.upgrading = Some(Upgrading::EndingChecks { roles, until, program, asker });
     }
 
-    /// No check script of a role runs any more.
+    /// Handles a role's report that all its check scripts have ended.
     pub(super) fn checks_ended(&mut self, kind: Kind) {
         if let Some(Upgrading::EndingChecks { roles, .. }) = &mut self.upgrading {
             roles.retain(|it| *it != kind);
@@ -222,7 +221,7 @@ impl Supervisor {
             Some(Upgrading::EndingChecks { roles, until, program, asker })
                 if roles.is_empty() || until <= now =>
             {
-                // Much may have happened since it was asked.
+                // The daemon's state or the files may have changed during the check.
                 let verdict = self.can_be_replaced().and_then(|_| match program.metadata() {
                     Ok(_) => Ok(program),
                     Err(error) => Err(format!("{}: {error}", program.display())),
@@ -236,7 +235,7 @@ impl Supervisor {
                 }
             }
             Some(Upgrading::Decided { at, program }) if at <= now => {
-                // A reload that was ordered in the meantime may be one of another text.
+                // If a reload was requested meanwhile, the files may have changed.
                 let obstacle = if self.reload_again { self.can_be_replaced().err() } else { None };
                 if !self.stopping {
                     let reason = obstacle.unwrap_or_else(|| self.become_program(&program));
@@ -252,13 +251,13 @@ impl Supervisor {
                 return;
             }
         }
-        // The installed program would have read the new text.
+        // Run the reload that has waited for the upgrade.
         if std::mem::take(&mut self.reload_again) {
             self.reload();
         }
     }
 
-    /// The configuration that another program would run, or why none can take over now.
+    /// The configuration that the installed binary would run, or why an upgrade is impossible now.
     fn can_be_replaced(&self) -> Result<Read, String> {
         let is_late = self.roles.iter().any(|role| role.applied.is_some());
         if self.stopping || self.reloading.is_some() || is_late {
@@ -267,7 +266,7 @@ impl Supervisor {
         if self.upgrading.is_some() {
             return Err("another upgrade is in progress".to_owned());
         }
-        // The installed program is tried with the text of the files, and will run the one in force.
+        // The installed binary checks the files but will run the active text, so the two must be equal.
         let read = sys::panics::contained(|| reading::read(&self.options.config, &self.options))??;
         if !self.orders.has_text_of(&read.sources) {
             return Err("the configuration has changed since the last reload; run \
@@ -277,7 +276,7 @@ impl Supervisor {
         Ok(read)
     }
 
-    /// Returns only on failure.
+    /// Executes the installed binary. Returns only on failure, with the reason.
     fn become_program(&mut self, program: &Path) -> String {
         log::info!("Upgrading to {}", program.display());
         self.interrupt();
@@ -338,8 +337,8 @@ pub fn can_run(args: &[String]) -> Result<(), String> {
     refusal.map_or(Ok(()), Err)
 }
 
-/// What this program would miss on the machine, and the running one does not: that one tracks less of the same text, or
-/// has the last good value of a key or check.
+/// The first thing that this binary would lack on the machine and the running one does not. The running binary may
+/// track less of the same text, or have the last good value of a key or check.
 fn misses_more(model: &Model) -> Option<String> {
     let before = upgrade::already_missing();
     missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {

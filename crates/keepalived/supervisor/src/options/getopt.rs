@@ -5,7 +5,6 @@
 /// Whether an option takes an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Takes {
-    /// Never.
     Nothing,
     /// Required: attached or as the next word.
     Argument,
@@ -16,11 +15,9 @@ pub(crate) enum Takes {
 /// One option.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spec {
-    /// The short letter, if it has one.
     pub(crate) short: Option<char>,
     /// The long name without dashes.
     pub(crate) long: &'static str,
-    /// Its argument.
     pub(crate) takes: Takes,
     /// The help text; empty hides the option.
     pub(crate) help: &'static str,
@@ -31,25 +28,20 @@ pub(crate) struct Spec {
 /// One option found on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Its long name.
     pub(crate) long: &'static str,
-    /// Its argument.
     pub(crate) value: Option<String>,
 }
 
 /// An error in a command line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
-    /// No such option.
     #[error("Unknown option {0}")]
     Unknown(String),
     /// An abbreviation that matches several long options.
     #[error("Option {0} is ambiguous: {1}")]
     Ambiguous(String, String),
-    /// An argument is missing.
     #[error("Missing parameter for option {0}")]
     Missing(String),
-    /// An unexpected argument.
     #[error("Option --{0} takes no parameter")]
     Unwanted(&'static str),
 }
