@@ -36,6 +36,6 @@ pub fn show() {
 
 /// The program that a name imitates: `haproxy` or `keepalived`, whichever comes first in it.
 pub fn original(name: &str) -> Option<&'static str> {
-    let places = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));
-    places.into_iter().flatten().min().map(|(_, original)| original)
+    let positions = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));
+    positions.into_iter().flatten().min().map(|(_, original)| original)
 }

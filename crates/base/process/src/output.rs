@@ -46,13 +46,13 @@ pub fn harmless(text: &str) -> String {
 fn without_controls(text: &str, keeps_colours: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
-        let stays = match character {
+        let is_kept = match character {
             '\n' | '\t' => true,
             '\r' => text[at..].starts_with("\r\n"),
-            '\x1b' => keeps_colours && begins_with_colour(&text.as_bytes()[at..]),
+            '\x1b' => keeps_colours && starts_with_colour(&text.as_bytes()[at..]),
             _ => !sys::terminal::is_control(character),
         };
-        match stays {
+        match is_kept {
             true => out.push(character),
             false => out.push_str(&format!("\\u{:04x}", u32::from(character))),
         }
@@ -61,7 +61,7 @@ fn without_controls(text: &str, keeps_colours: bool) -> String {
 }
 
 /// Whether a text starts with one of this program's colour sequences. None of them hides text.
-fn begins_with_colour(text: &[u8]) -> bool {
+fn starts_with_colour(text: &[u8]) -> bool {
     let Some(rest) = text.strip_prefix(b"\x1b[") else { return false };
     let rest = rest.strip_prefix(b"1;").unwrap_or(rest);
     matches!(rest, [b'0' | b'1', b'm', ..] | [b'3' | b'9', b'1'..=b'6', b'm', ..])

@@ -16,33 +16,33 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Reports that the daemon is ready.
 pub fn ready() {
-    tell(&[NotifyState::Ready], SEND_TIMEOUT);
+    notify(&[NotifyState::Ready], SEND_TIMEOUT);
 }
 
 /// [`ready`] and [`status`] in one message, because some supervisors read only the first.
 pub fn ready_with_status(text: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(text)], SEND_TIMEOUT);
+    notify(&[NotifyState::Ready, NotifyState::Status(text)], SEND_TIMEOUT);
 }
 
 /// Reports the start of a reload; [`ready`] reports its end.
 pub fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(stamp) => tell(&[NotifyState::Reloading, stamp], SEND_TIMEOUT),
-        Err(_) => tell(&[NotifyState::Reloading], SEND_TIMEOUT),
+        Ok(timestamp) => notify(&[NotifyState::Reloading, timestamp], SEND_TIMEOUT),
+        Err(_) => notify(&[NotifyState::Reloading], SEND_TIMEOUT),
     }
 }
 
 /// Reports that the daemon is stopping.
 pub fn stopping() {
-    tell(&[NotifyState::Stopping], SEND_TIMEOUT);
+    notify(&[NotifyState::Stopping], SEND_TIMEOUT);
 }
 
 /// Sets the line that `systemctl status` shows.
 pub fn status(text: &str) {
-    tell(&[NotifyState::Status(text)], STATUS_TIMEOUT);
+    notify(&[NotifyState::Status(text)], STATUS_TIMEOUT);
 }
 
-fn tell(states: &[NotifyState<'_>], timeout: Duration) {
+fn notify(states: &[NotifyState<'_>], timeout: Duration) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let text: String = states.iter().map(|state| format!("{state}\n")).collect();
     if let Err(error) = send(&socket, &text, timeout) {
@@ -66,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_manager_that_stands_still_holds_nobody_up() {
+    fn sending_to_a_hung_service_manager_times_out() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
         // Fill the socket's queue. Sending must then time out instead of blocking.
         while send(path.as_os_str(), "READY=1\n", STATUS_TIMEOUT).is_ok() {}
-        let mut heard = [0; 100];
-        let length = manager.recv(&mut heard).unwrap();
-        assert_eq!(&heard[..length], b"READY=1\n");
+        let mut received = [0; 100];
+        let length = manager.recv(&mut received).unwrap();
+        assert_eq!(&received[..length], b"READY=1\n");
     }
 }

@@ -104,9 +104,9 @@ impl Addresses {
     /// Extends the grace period of addresses that would be lost now, but whose clients are still served.
     fn postpone(&mut self, now: u64, is_leaving: impl Fn(IpAddr) -> bool) {
         if self.next_check.is_some_and(|at| at <= now) {
-            let spared =
+            let postponed =
                 self.suspects.iter_mut().filter(|(ip, at)| **at <= now && is_leaving(**ip));
-            spared.for_each(|(_, at)| *at = now + GRACE / 3);
+            postponed.for_each(|(_, at)| *at = now + GRACE / 3);
         }
     }
 

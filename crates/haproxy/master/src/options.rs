@@ -195,12 +195,12 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
                     "cc" => condition = Some(value.to_owned()),
                     "C" => options.directory = Some(value.into()),
                     "p" => options.pid_file = Some(value.into()),
-                    "n" => options.maxconn = Some(number(value)?).filter(|most| *most > 0),
+                    "n" => options.maxconn = Some(number(value)?).filter(|max| *max > 0),
                     "L" => options.local_peer = Some(value.to_owned()),
                     "x" => options.sockets_from = Some(value.into()),
                     "-keepalived-conf" => options.keepalived_conf = Some(value.into()),
                     "S" => options.master_api.push(value.to_owned()),
-                    "m" => options.memory = Some(number(value)?).filter(|most| *most > 0),
+                    "m" => options.memory = Some(number(value)?).filter(|max| *max > 0),
                     "N" => options.proxy_maxconn = Some(number(value)?),
                     _ => return Err(Usage),
                 }
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_units_and_test_tools_write_is_read() {
+    fn command_lines_of_units_and_test_tools_are_parsed() {
         let line = "-Ws -f a.cfg -f dir -p /run/x.pid -S /run/m.sock -dM -dt h1:error -m 100 -sf 12 13 -x s \
              --keepalived-conf k.conf -- b c";
         let Ok(Action::Run(options)) = read(line) else { panic!("not a run") };
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_end_at_a_letter_and_unknown_switches_of_debugging_are_plain_ones() {
+    fn number_suffix_is_ignored_and_unknown_debug_switch_means_debug() {
         let Ok(Action::Run(it)) = read("-f a -m 512M -N 7 -ds -dV -dR -4") else {
             panic!("not a run")
         };
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_letters_name_an_option() {
+    fn trailing_letters_of_an_option_are_ignored() {
         assert_eq!(read("-Wc -file a -pidfile b"), read("-W -f a -p b"));
         assert_eq!(read("-Wsx -f a"), read("-Ws -f a"));
         assert_eq!(read("-dv -dT -f a"), read("-f a"));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_shows_the_usage() {
+    fn invalid_command_line_shows_the_usage() {
         for line in ["-f", "-zz x", "file", "-c", "-D", "-f a -n many", "-f a -sf 0"] {
             assert_eq!(read(line), Err(Usage), "{line}");
         }

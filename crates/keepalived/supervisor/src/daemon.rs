@@ -22,18 +22,18 @@
 //! | `standfast upgrade` | `upgrade` |
 //! | the roles' journals | `journals` |
 
+mod bfd_states;
 mod comparer;
 mod core_pattern;
 mod journals;
-pub(crate) mod kind;
-pub(crate) mod orders;
 pub mod queries;
 mod reload;
+pub(crate) mod requests;
 mod role;
 mod role_child;
+pub(crate) mod role_table;
 mod roles;
 mod schedule;
-mod sessions;
 pub(crate) mod settings;
 mod sockets;
 mod startup;
@@ -51,11 +51,11 @@ use control::daemon::{ChangedSettings, ConfigurationFile};
 use control::supervisor::{Dump, LogOptions, Reason, ToRole};
 use core_pattern::CorePattern;
 use keepalived_conf::model::Model;
-use kind::Kind;
-use orders::Orders;
-use queries::{ANSWERED, Known};
+use queries::{Lookups, QUERY_DONE};
 pub use reload::missing;
-use role::{PID_FILE_AGAIN, Role};
+use requests::ReloadState;
+use role::{PID_WRITE_INTERVAL, Role};
+use role_table::RoleKind;
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
 use startup::PendingSignal;
@@ -72,15 +72,15 @@ use crate::reading::{self, Read};
 const SIGNALS: Token = Token(1);
 
 /// How long readiness waits for roles that are not essential: virtual IPs must not wait for IPVS tables.
-const OTHERS_READY: Duration = Duration::from_secs(5);
+const OPTIONAL_ROLES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The program that this daemon replaces.
-const ORIGINAL: &str = "keepalived";
+const KEEPALIVED: &str = "keepalived";
 
 /// The default process name: `keepalived`, or the name of the symlink through which it was started as such.
 fn process_name() -> String {
     let name = process::name::name();
-    if process::name::original(&name) == Some(ORIGINAL) { name } else { ORIGINAL.to_owned() }
+    if process::name::original(&name) == Some(KEEPALIVED) { name } else { KEEPALIVED.to_owned() }
 }
 
 /// Exit statuses of the daemon, as in Keepalived.
@@ -115,8 +115,8 @@ pub(crate) struct Supervisor {
     accepted_errors: HashSet<String>,
     /// The accepted errors, and the [`reload::known_errors`] of the active configuration.
     known_errors: HashSet<String>,
-    known: Known,
-    orders: Orders,
+    lookups: Lookups,
+    reload_state: ReloadState,
     generation: u64,
     /// The directory in which the daemon was started.
     directory: PathBuf,
@@ -128,7 +128,7 @@ pub(crate) struct Supervisor {
     events: EventLoop,
     signals: Signals,
     /// After an upgrade, signals are not read until the roles are replaced.
-    signals_wait: bool,
+    defers_signals: bool,
     roles: Vec<Role>,
     /// Never read. Keeping the FIFOs open preserves unread lines when a role and its reader restart.
     fifos: Vec<File>,
@@ -140,13 +140,13 @@ pub(crate) struct Supervisor {
     pid_file_at: Option<u64>,
     /// Deadline of the current reload; another SIGHUP waits for its end.
     reloading: Option<u64>,
-    reload_again: bool,
+    is_reload_due: bool,
     /// `reload_file`, while it exists.
     reload_file: Option<PathBuf>,
     schedule: Schedule,
     core_pattern: Option<CorePattern>,
     /// The user or file that requested the reload, for the journal.
-    asked_by: Option<String>,
+    reload_requester: Option<String>,
     stopping: bool,
     exit: u8,
     /// Whether readiness was reported.
@@ -166,7 +166,7 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
         Err(error) => {
             start_logging(&options, "Keepalived");
             log::error!("{error}");
-            return farewell(exit::FATAL);
+            return log_exit(exit::FATAL);
         }
     };
     if let Some(predecessor) = &predecessor {
@@ -176,7 +176,7 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
     // As in Keepalived, the id is fixed at startup, so a new host name does not select other `@ID` lines.
     options.config_id.get_or_insert_with(reading::host_id);
     let directory = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
-    anchor(&mut options);
+    make_paths_absolute(&mut options);
     // An upgrade keeps the active configuration. Only a reload applies changes to the files.
     let running = predecessor.as_ref().and_then(Predecessor::configuration);
     let running = running.and_then(|text| reading::read_again(text, &options));
@@ -184,20 +184,20 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
         Ok(read) => read,
         Err(error) => {
             start_logging(&options, "Keepalived");
-            announce(&options);
+            log_start(&options);
             log::error!("{error}");
             if !on_console(&options) {
                 eprintln!("{error}");
             }
-            predecessor.iter().for_each(Predecessor::end_roles);
-            return farewell(exit::NO_CONFIG);
+            predecessor.iter().for_each(Predecessor::stop_roles);
+            return log_exit(exit::NO_CONFIG);
         }
     };
     let mut starting = None;
     if !options.foreground {
         if predecessor.is_none() {
             match sys::daemon::daemonize() {
-                Ok(begun) => starting = Some(begun),
+                Ok(daemon) => starting = Some(daemon),
                 Err(error) => {
                     eprintln!("cannot run in the background: {error}");
                     return exit::FATAL;
@@ -208,7 +208,7 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
         let _ = std::env::set_current_dir("/");
     }
     start_logging(&options, "Keepalived");
-    announce(&options);
+    log_start(&options);
     if let Some(predecessor) = &predecessor {
         log::info!("Upgrading from version {}; the roles keep their state", predecessor.version);
     }
@@ -218,18 +218,18 @@ pub fn run(mut options: Options, planner: Planner) -> u8 {
             supervisor.run(read)
         }
         Err(code) => {
-            predecessor.iter().for_each(Predecessor::end_roles);
+            predecessor.iter().for_each(Predecessor::stop_roles);
             if let Some(starting) = starting {
                 let _ = starting.failed(code);
             }
             code
         }
     };
-    farewell(code)
+    log_exit(code)
 }
 
 /// Makes the paths of the command line absolute, because the daemon runs in `/`.
-fn anchor(options: &mut Options) {
+fn make_paths_absolute(options: &mut Options) {
     let others = [
         &mut options.log_file,
         &mut options.pid_file,
@@ -244,13 +244,13 @@ fn anchor(options: &mut Options) {
     }
 }
 
-fn farewell(code: u8) -> u8 {
+fn log_exit(code: u8) -> u8 {
     log::info!("Stopped Standfast v{}", env!("CARGO_PKG_VERSION"));
     log::logger().flush();
     code
 }
 
-fn announce(options: &Options) {
+fn log_start(options: &Options) {
     log::info!("Starting Standfast v{} (replacing Keepalived)", env!("CARGO_PKG_VERSION"));
     let words: Vec<String> = std::env::args().map(|word| format!("'{word}'")).collect();
     log::info!("Command line: {}", words.join(" "));
@@ -299,13 +299,13 @@ impl Supervisor {
                 log::error!("{reason}");
             }
             log::error!("invalid configuration; run `standfast check` for details");
-            return Err(if read.lacks_a_file() { exit::NO_CONFIG } else { exit::CONFIG });
+            return Err(if read.has_unreadable_file() { exit::NO_CONFIG } else { exit::CONFIG });
         }
         let settings = Settings::of(&read.model);
         let namespace = settings.namespace_with(&options).map(str::to_owned);
         let given = PidFiles {
             supervisor: options.pid_file.as_deref(),
-            roles: Kind::all().map(|kind| (kind.pid_file)(&options).as_deref()),
+            roles: RoleKind::all().map(|kind| (kind.pid_file)(&options).as_deref()),
         };
         let paths = Paths::new(&settings, given, namespace.as_deref());
         let fatal = |what: &str, error: &dyn std::fmt::Display| {
@@ -314,8 +314,8 @@ impl Supervisor {
         };
         // Pid files are world-readable, regardless of `umask`.
         sys::fsafe::set_umask(0o022);
-        let of_roles = Kind::all().into_iter().filter_map(|kind| paths.pid_of(kind));
-        for parent in of_roles.chain([&*paths.pid]).filter_map(|file| file.parent()) {
+        let role_pid_files = RoleKind::all().into_iter().filter_map(|kind| paths.pid_of(kind));
+        for parent in role_pid_files.chain([&*paths.pid]).filter_map(|file| file.parent()) {
             let _ = std::fs::create_dir_all(parent);
         }
         sys::fsafe::set_umask(settings.umask);
@@ -342,12 +342,13 @@ impl Supervisor {
             }
         };
         // The other daemon's own pid file may have been removed, or be elsewhere.
-        let wanted = Kind::all().into_iter().filter(|&kind| settings.wants_with(&options, kind));
+        let wanted =
+            RoleKind::all().into_iter().filter(|&kind| settings.needs_role(&options, kind));
         // `-r` may name the same file as `-p`, which this process has locked.
-        let mut of_wanted =
+        let mut wanted_pid_files =
             wanted.filter_map(|kind| paths.pid_of(kind)).filter(|it| *it != paths.pid);
         if predecessor.is_none()
-            && let Some(file) = of_wanted.find(|file| sys::pidfile::is_held(file))
+            && let Some(file) = wanted_pid_files.find(|file| sys::pidfile::is_held(file))
         {
             log::info!("daemon is already running (it has locked {})", file.display());
             return Err(exit::OK);
@@ -364,19 +365,22 @@ impl Supervisor {
             options.core_pattern.as_ref().and_then(|pattern| CorePattern::set(pattern, earlier));
         let mut signals = Signals::block_as_keepalived().map_err(|e| fatal("signals", &e))?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(|e| fatal("event loop", &e))?;
-        let signals_wait = predecessor.is_some();
-        if !signals_wait {
+        let defers_signals = predecessor.is_some();
+        if !defers_signals {
             let registered = events.register(&signals, SIGNALS, Interest::Readable);
             registered.map_err(|error| fatal("signals", &error))?;
         }
         let ignore = options.ignore_sigint;
-        let (mut known, mut reload_again) = (Known::default(), false);
-        let mut heed = |what: &str, heard: io::Result<PendingSignal>| {
-            let heard = heard.map_err(|error| fatal(what, &error))?;
-            reload_again |= heard == PendingSignal::Reload;
-            if heard == PendingSignal::Stop { Err(exit::OK) } else { Ok(()) }
+        let (mut lookups, mut is_reload_due) = (Lookups::default(), false);
+        let mut handle_pending = |what: &str, pending: io::Result<PendingSignal>| {
+            let pending = pending.map_err(|error| fatal(what, &error))?;
+            is_reload_due |= pending == PendingSignal::Reload;
+            if pending == PendingSignal::Stop { Err(exit::OK) } else { Ok(()) }
         };
-        heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
+        handle_pending(
+            "event loop",
+            lookups.look_up(&mut read.model, ignore, &mut events, &mut signals),
+        )?;
         let mut settings = Settings::of(&read.model);
         // Enter the namespace before the startup script prepares the network for the roles. After an upgrade the
         // process is already in it, and the name may be gone or refer to another namespace.
@@ -385,20 +389,23 @@ impl Supervisor {
                 .map_err(|error| fatal(&format!("network namespace {name}"), &error))?;
         }
         if let Some((script, timeout)) = settings.startup.take().filter(|_| predecessor.is_none()) {
-            let heard = startup::run(script, timeout, ignore, &mut events, &mut signals);
-            heed("startup_script", heard)?;
+            let pending = startup::run(script, timeout, ignore, &mut events, &mut signals);
+            handle_pending("startup_script", pending)?;
             // The script may have created scripts, users and keys.
-            heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
+            handle_pending(
+                "event loop",
+                lookups.look_up(&mut read.model, ignore, &mut events, &mut signals),
+            )?;
             settings = Settings::of(&read.model);
         }
         for notice in &settings.notices {
             log::error!("{notice}");
         }
         let roles: io::Result<Vec<_>> =
-            Kind::all().into_iter().map(|kind| Role::new(kind, &read.model, &paths)).collect();
+            RoleKind::all().into_iter().map(|kind| Role::new(kind, &read.model, &paths)).collect();
         let roles =
             roles.map_err(|error| fatal("cannot create file descriptors for the roles", &error))?;
-        let ready_at = events.now() + OTHERS_READY.as_nanos() as u64;
+        let ready_at = events.now() + OPTIONAL_ROLES_TIMEOUT.as_nanos() as u64;
         let mut accepted_errors = reload::first_errors(read);
         accepted_errors.extend(predecessor.iter().flat_map(|it| it.accepted_errors.clone()));
         let mut supervisor = Self {
@@ -408,8 +415,8 @@ impl Supervisor {
             paths,
             known_errors: &reload::known_errors(read) | &accepted_errors,
             accepted_errors,
-            known,
-            orders: Orders::new(read),
+            lookups,
+            reload_state: ReloadState::new(read),
             generation: predecessor.map_or(1, |predecessor| predecessor.generation + 1),
             directory,
             upgrading: None,
@@ -417,18 +424,18 @@ impl Supervisor {
             started: Timestamp::now(),
             events,
             signals,
-            signals_wait,
+            defers_signals,
             roles,
             fifos: Vec::new(),
             sessions: BTreeMap::new(),
             pid_file,
             pid_file_at: Some(0),
             reloading: None,
-            reload_again,
+            is_reload_due,
             reload_file: None,
             core_pattern,
             schedule: Schedule::default(),
-            asked_by: None,
+            reload_requester: None,
             stopping: false,
             exit: exit::OK,
             ready: false,
@@ -436,23 +443,23 @@ impl Supervisor {
             starting: None,
         };
         for child in predecessor.into_iter().flat_map(Predecessor::abandoned) {
-            supervisor.known.reap_later(child);
+            supervisor.lookups.reap_later(child);
         }
         // Their SIGCHLD may have been missed.
-        supervisor.known.reap();
+        supervisor.lookups.reap();
         supervisor.remove_stale_reload_file();
-        supervisor.save();
+        supervisor.save_configuration();
         supervisor.publish_webhooks();
         supervisor.watch_reload_time();
         // During an upgrade, the old roles still have the FIFOs open.
         supervisor.hold_fifos();
         // Kill the old console before the roles that it queries. Its clients then reconnect to the new console instead
         // of receiving an error about a missing role.
-        for kind in Kind::all().into_iter().rev() {
+        for kind in RoleKind::all().into_iter().rev() {
             if let Some(predecessor) = predecessor {
                 supervisor.take_over(predecessor, kind);
             }
-            if supervisor.wants(kind) && !supervisor.role(kind).runs() {
+            if supervisor.wants(kind) && !supervisor.role(kind).is_running() {
                 supervisor.role_mut(kind).start_at = Some(0);
             }
         }
@@ -461,8 +468,8 @@ impl Supervisor {
 
     /// Runs until the daemon stops.
     fn run(mut self, read: Read) -> u8 {
-        let works = |role: &Role| role.start_at.is_some() || role.runs();
-        if !self.roles.iter().any(|role| works(role) && !role.kind.is_on_demand) {
+        let is_active = |role: &Role| role.start_at.is_some() || role.is_running();
+        if !self.roles.iter().any(|role| is_active(role) && !role.kind.is_on_demand) {
             log::warn!(
                 "Warning - keepalived has no configuration to run: no vrrp_instance, static \
                  entry or virtual_server is configured, or the command line disables them"
@@ -475,40 +482,42 @@ impl Supervisor {
         let mut ready = Vec::new();
         loop {
             started |= self.start_due();
-            self.admit_signals();
+            self.resume_signals();
             if std::mem::take(&mut started)
                 && self.reloading.is_none()
-                && std::mem::take(&mut self.reload_again)
+                && std::mem::take(&mut self.is_reload_due)
             {
                 self.reload();
             }
-            if self.stopping && !self.roles.iter().any(Role::runs) {
+            if self.stopping && !self.roles.iter().any(Role::is_running) {
                 break;
             }
-            let waits_for_others = self.say_ready();
-            if let Err(error) = self.events.wait(self.deadline(waits_for_others), &mut ready) {
+            let awaits_optional_roles = self.notify_ready();
+            if let Err(error) = self.events.wait(self.deadline(awaits_optional_roles), &mut ready) {
                 log::error!("event loop: {error}");
                 self.exit = exit::FATAL;
                 break;
             }
             for &token in &ready {
-                match Kind::told_by(token) {
-                    Some((kind, sign)) => self.hear(kind, sign),
-                    None if token == SIGNALS => self.hear_signals(),
-                    None if token == ANSWERED && self.known.has_answers() => self.answered(),
-                    None if token == RELOAD_TIME => self.reload_time_changed(),
+                match RoleKind::from_token(token) {
+                    Some((kind, event)) => self.handle_role_event(kind, event),
+                    None if token == SIGNALS => self.handle_signals(),
+                    None if token == QUERY_DONE && self.lookups.is_query_done() => {
+                        self.handle_query_results()
+                    }
+                    None if token == RELOAD_TIME => self.handle_reload_time_change(),
                     None => {}
                 }
             }
             let now = self.events.now();
-            self.go_on_with_upgrade(now);
+            self.advance_upgrade(now);
             if self.reloading.is_some_and(|at| at <= now) {
-                self.reload_took_too_long();
+                self.handle_reload_timeout();
             }
             self.handle_query_timeouts(now);
-            self.scheduled_reload();
+            self.reload_if_scheduled();
             self.complete_pid_file(now);
-            self.give_up_dying(now);
+            self.abandon_stuck_processes(now);
             for role in &mut self.roles {
                 role.handle_timeout(self.paths.pid_of(role.kind), now);
             }
@@ -516,14 +525,14 @@ impl Supervisor {
         self.finish()
     }
 
-    fn deadline(&self, waits_for_others: bool) -> Option<u64> {
+    fn deadline(&self, awaits_optional_roles: bool) -> Option<u64> {
         let now = self.events.now();
         let roles = self.roles.iter().map(|role| role.poll_timeout(now));
-        let ready = waits_for_others.then_some(self.ready_at);
-        let known = self.known.poll_timeout().filter(|_| !self.stopping);
+        let ready = awaits_optional_roles.then_some(self.ready_at);
+        let lookups = self.lookups.poll_timeout().filter(|_| !self.stopping);
         let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
         let reload = self.schedule.poll_timeout(now).filter(|_| !self.stopping);
-        let others = [self.reloading, ready, known, upgrade, reload, self.pid_file_at];
+        let others = [self.reloading, ready, lookups, upgrade, reload, self.pid_file_at];
         roles.chain(others).flatten().min()
     }
 
@@ -532,16 +541,16 @@ impl Supervisor {
         if self.pid_file_at.take_if(|at| *at <= now).is_some()
             && self.pid_file.as_mut().is_some_and(|file| !file.complete())
         {
-            self.pid_file_at = Some(now + PID_FILE_AGAIN.as_nanos() as u64);
+            self.pid_file_at = Some(now + PID_WRITE_INTERVAL.as_nanos() as u64);
         }
     }
 
     /// Reports readiness to the service manager and the foreground process. Returns whether this is
     /// to be repeated at [`Self::ready_at`].
-    fn say_ready(&mut self) -> bool {
+    fn notify_ready(&mut self) -> bool {
         let awaited =
-            |kind: &Kind| self.wants(*kind) && !kind.is_on_demand && !self.role(*kind).ready;
-        let awaited: Vec<Kind> = Kind::all().into_iter().filter(awaited).collect();
+            |kind: &RoleKind| self.wants(*kind) && !kind.is_on_demand && !self.role(*kind).ready;
+        let awaited: Vec<RoleKind> = RoleKind::all().into_iter().filter(awaited).collect();
         if self.ready || self.stopping || awaited.iter().any(|kind| kind.is_essential) {
             return false;
         }
@@ -562,7 +571,7 @@ impl Supervisor {
     fn finish(mut self) -> u8 {
         process::systemd::stopping();
         for role in &mut self.roles {
-            role.forget_pid();
+            role.remove_pid_file();
         }
         if let Some((script, timeout)) = &self.settings.shutdown {
             let outcome = notify::oneshot::run(script, *timeout);
@@ -576,29 +585,27 @@ impl Supervisor {
         self.exit
     }
 
-    // ---- signals ----------------------------------------------------------------------------
-
     /// Resumes reading signals after an upgrade, once each role has a new process. Only such a process can hand over at
     /// a stop, respond to a reload and write dumps.
-    fn admit_signals(&mut self) {
+    fn resume_signals(&mut self) {
         // Do not wait for an on-demand role: there is no timeout for its exit.
         let is_awaited = |role: &Role| role.outdated && !role.kind.is_on_demand;
-        if self.signals_wait && !self.roles.iter().any(is_awaited) {
+        if self.defers_signals && !self.roles.iter().any(is_awaited) {
             match self.events.register(&self.signals, SIGNALS, Interest::Readable) {
-                Ok(()) => self.signals_wait = false,
+                Ok(()) => self.defers_signals = false,
                 Err(error) => log::error!("cannot set up signal handling: {error}"),
             }
         }
     }
 
-    fn hear_signals(&mut self) {
+    fn handle_signals(&mut self) {
         while let Ok(Some(received)) = self.signals.read() {
-            let who = || Some(sys::users::who(received.pid, received.uid));
+            let sender = || Some(sys::users::who(received.pid, received.uid));
             match received.signal {
                 Signal::Interrupt if self.options.ignore_sigint => {}
-                Signal::Terminate | Signal::Interrupt => self.stop(who()),
+                Signal::Terminate | Signal::Interrupt => self.stop(sender()),
                 Signal::Reload => {
-                    self.asked_by = who();
+                    self.reload_requester = sender();
                     self.reload();
                 }
                 Signal::DumpData => self.dump(Dump::Data),
@@ -607,7 +614,7 @@ impl Supervisor {
                 Signal::DumpJson => self.dump(Dump::Json),
                 Signal::CpuLimit => log::warn!("the real-time CPU limit was reached (SIGXCPU)"),
                 // The exits of roles are reported through their pidfds.
-                Signal::Child => self.known.reap(),
+                Signal::Child => self.lookups.reap(),
                 Signal::Pause
                 | Signal::Resume
                 | Signal::Memory
@@ -624,7 +631,7 @@ impl Supervisor {
         log::info!("Stopping");
         let reason = Reason { by, ..Reason::default() };
         for role in &self.roles {
-            role.tell(&ToRole::Because(reason.clone()));
+            role.send(&ToRole::Because(reason.clone()));
         }
         process::systemd::stopping();
         self.stop_roles();
@@ -632,7 +639,7 @@ impl Supervisor {
 
     fn dump(&self, what: Dump) {
         for role in &self.roles {
-            role.tell(&ToRole::Dump { what });
+            role.send(&ToRole::Dump { what });
         }
     }
 }

@@ -24,9 +24,9 @@ pub const JOURNAL_READER_WORD: &str = "journals";
 /// Timeout for the console to send a request or read a response.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for polling the journals while a client follows them.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of stored events that a client receives.
-const STORED: usize = 500;
+const MAX_STORED: usize = 500;
 
 /// Serves requests until the console disconnects; returns the exit status.
 pub fn run(journals: &[&str]) -> u8 {
@@ -48,18 +48,18 @@ pub fn run(journals: &[&str]) -> u8 {
 struct Journals {
     roles: Vec<PathBuf>,
     /// The directories that may contain journals of proxies.
-    places: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
 }
 
 impl Journals {
     /// Proxies have their journals in the default directory, or beside those of the roles.
     fn new(roles: Vec<PathBuf>) -> Self {
-        let mut places: Vec<PathBuf> =
+        let mut directories: Vec<PathBuf> =
             roles.iter().filter_map(|it| Some(it.parent()?.into())).collect();
-        places.push(directory());
-        places.arrange();
-        places.dedup();
-        Self { roles, places }
+        directories.push(directory());
+        directories.arrange();
+        directories.dedup();
+        Self { roles, directories }
     }
 
     /// The journals whose events no role streams.
@@ -68,7 +68,7 @@ impl Journals {
     }
 
     fn of_proxies(&self) -> Vec<PathBuf> {
-        self.places.iter().flat_map(|place: &PathBuf| of_proxies(place)).collect()
+        self.directories.iter().flat_map(|directory: &PathBuf| of_proxies(directory)).collect()
     }
 }
 
@@ -97,7 +97,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
 }
 
 fn stored(journals: &Journals) -> Vec<Record> {
-    let wanted = Wanted { most: Some(STORED), ..Wanted::default() };
+    let wanted = Wanted { most: Some(MAX_STORED), ..Wanted::default() };
     let mut records = records(journal::read_excerpt(&journals.streamed(), &wanted).entries);
     records.arrange_by_key(|record| record.seq);
     records
@@ -118,7 +118,7 @@ fn follow(stream: &mut UnixStream, journals: &Journals, after: u64) -> io::Resul
     let known: HashSet<u64> = stored.iter().map(|record| record.seq).collect();
     stored.retain(|record| record.seq > after);
     write(stream, &Reply::Records(stored))?;
-    stream.set_read_timeout(Some(LOOK))?;
+    stream.set_read_timeout(Some(POLL_INTERVAL))?;
     let mut byte = [0];
     loop {
         match stream.read(&mut byte) {
@@ -151,10 +151,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_events_of_proxies_are_followed_as_those_of_a_role() {
+    fn proxy_events_are_streamed_like_those_of_a_role() {
         let directory = tempfile::tempdir().unwrap();
         let roles = vec![path(directory.path(), "failover", "")];
-        let journals = Journals { roles, places: vec![directory.path().to_owned()] };
+        let journals = Journals { roles, directories: vec![directory.path().to_owned()] };
         let line = |seq: u64| {
             let time = control::Timestamp::from_micros(seq);
             let record = journal::event(time, Severity::Info, "server-up", "x".to_owned());

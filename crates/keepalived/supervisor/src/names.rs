@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_directories_and_earlier_lines_win_and_bad_lines_are_passed_over() {
+    fn later_directories_and_earlier_lines_win_and_invalid_lines_are_skipped() {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("first/rt_tables", "100 blue\n101\tgreen # a comment\n# 5 x\n\n7\nx y\n+8 plus\n"),

@@ -13,7 +13,7 @@ const fn flag(short: Option<char>, long: &'static str, help: &'static str) -> Sp
     Spec { short, long, takes: Takes::Nothing, help, value: "" }
 }
 
-const fn with(
+const fn with_value(
     short: Option<char>,
     long: &'static str,
     value: &'static str,
@@ -22,7 +22,7 @@ const fn with(
     Spec { short, long, takes: Takes::Argument, help, value }
 }
 
-const fn maybe(
+const fn with_optional_value(
     short: Option<char>,
     long: &'static str,
     value: &'static str,
@@ -33,7 +33,7 @@ const fn maybe(
 
 /// All options. Keepalived's developer options have no help text and are silently accepted.
 static SPECS: &[Spec] = &[
-    with(
+    with_value(
         Some('f'),
         "use-file",
         "FILE",
@@ -45,42 +45,57 @@ static SPECS: &[Spec] = &[
     flag(None, "all", "start every role, even if it has no configuration"),
     flag(Some('l'), "log-console", "log to standard error"),
     flag(Some('D'), "log-detail", "log details (give twice for more)"),
-    with(Some('S'), "log-facility", "0-7|local0-7|user|daemon", "syslog facility (default daemon)"),
+    with_value(
+        Some('S'),
+        "log-facility",
+        "0-7|local0-7|user|daemon",
+        "syslog facility (default daemon)",
+    ),
     flag(Some('G'), "no-syslog", "do not log to syslog or the journal"),
-    maybe(Some('g'), "log-file", "FILE", "also log to a file (default /tmp/keepalived.log)"),
+    with_optional_value(
+        Some('g'),
+        "log-file",
+        "FILE",
+        "also log to a file (default /tmp/keepalived.log)",
+    ),
     flag(None, "flush-log-file", "flush the log file after each line"),
-    with(Some('u'), "umask", "MASK", "umask for created files, such as 022"),
+    with_value(Some('u'), "umask", "MASK", "umask for created files, such as 022"),
     flag(Some('X'), "release-vips", "remove addresses on exit (the default, unless -V is given)"),
     flag(Some('V'), "dont-release-vrrp", "keep addresses and routes on exit"),
     flag(Some('I'), "dont-release-ipvs", "keep the IPVS table on exit"),
     flag(Some('R'), "dont-respawn", "do not restart a role that crashed"),
     flag(Some('n'), "dont-fork", "stay in the foreground"),
     flag(Some('d'), "dump-conf", "log the configuration"),
-    with(Some('p'), "pid", "FILE", "pid file of the supervisor"),
-    with(Some('r'), "vrrp_pid", "FILE", "pid file of the failover role"),
-    with(Some('c'), "checkers_pid", "FILE", "pid file of the balancer role"),
-    with(Some('b'), "bfd_pid", "FILE", "pid file of the BFD role"),
+    with_value(Some('p'), "pid", "FILE", "pid file of the supervisor"),
+    with_value(Some('r'), "vrrp_pid", "FILE", "pid file of the failover role"),
+    with_value(Some('c'), "checkers_pid", "FILE", "pid file of the balancer role"),
+    with_value(Some('b'), "bfd_pid", "FILE", "pid file of the BFD role"),
     flag(Some('T'), "genhash", "run as genhash"),
     flag(Some('a'), "address-monitoring", "log every address change"),
     flag(Some('x'), "snmp", "serve all MIBs to the SNMP master agent"),
-    with(Some('A'), "snmp-agent-socket", "FILE", "the SNMP master agent's socket"),
-    with(Some('s'), "namespace", "NAME", "run in this network namespace"),
+    with_value(Some('A'), "snmp-agent-socket", "FILE", "the SNMP master agent's socket"),
+    with_value(Some('s'), "namespace", "NAME", "run in this network namespace"),
     flag(Some('m'), "core-dump", "allow core dumps"),
-    maybe(
+    with_optional_value(
         Some('M'),
         "core-dump-pattern",
         "PATTERN",
         "allow core dumps and set kernel.core_pattern",
     ),
     flag(Some('e'), "all-config", "treat a missing include file as an error"),
-    with(Some('i'), "config-id", "ID", "the ID that selects @ID lines (default: the host name)"),
-    with(
+    with_value(
+        Some('i'),
+        "config-id",
+        "ID",
+        "the ID that selects @ID lines (default: the host name)",
+    ),
+    with_value(
         None,
         "signum",
         "NAME",
         "print the signal number of STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON",
     ),
-    maybe(
+    with_optional_value(
         Some('t'),
         "config-test",
         "LOG",
@@ -89,8 +104,8 @@ static SPECS: &[Spec] = &[
     flag(Some('v'), "version", "print the version"),
     flag(Some('h'), "help", "print this help"),
     flag(None, "ignore-sigint", ""),
-    maybe(None, "debug", "", ""),
-    maybe(None, "perf", "", ""),
+    with_optional_value(None, "debug", "", ""),
+    with_optional_value(None, "perf", "", ""),
     flag(Some('L'), "mem-check-log", ""),
     flag(None, "no-mem-check", ""),
     flag(None, "openssl-mem-check", ""),
@@ -199,14 +214,14 @@ pub fn parse(args: &[String]) -> Result<Action, Error> {
         let path = || value.clone().map(PathBuf::from);
         match long {
             "use-file" => options.config = path().unwrap_or_default(),
-            "vrrp" => options.only = Some(narrow(options.only, Only::Vrrp)),
-            "check" => options.only = Some(narrow(options.only, Only::Checks)),
+            "vrrp" => options.only = Some(combine(options.only, Only::Vrrp)),
+            "check" => options.only = Some(combine(options.only, Only::Checks)),
             "all" => options.only = Some(Only::All),
             "log-console" => options.console = true,
             "log-detail" => options.detail = options.detail.saturating_add(1),
             "log-facility" => match facility(value.as_deref().unwrap_or("")) {
                 Ok(number) => options.facility = number,
-                Err(complaint) => options.not_honoured.push(complaint),
+                Err(warning) => options.not_honoured.push(warning),
             },
             "no-syslog" => options.no_syslog = true,
             "log-file" => {
@@ -215,7 +230,7 @@ pub fn parse(args: &[String]) -> Result<Action, Error> {
             "flush-log-file" => options.flush_log = true,
             "umask" => match umask(value.as_deref().unwrap_or("")) {
                 Ok(mask) => options.umask = Some(mask),
-                Err(complaint) => options.not_honoured.push(complaint),
+                Err(warning) => options.not_honoured.push(warning),
             },
             "dont-release-vrrp" => options.keep_addresses = true,
             "dont-release-ipvs" => options.keep_services = true,
@@ -254,7 +269,7 @@ pub fn parse(args: &[String]) -> Result<Action, Error> {
     })
 }
 
-fn narrow(before: Option<Only>, now: Only) -> Only {
+fn combine(before: Option<Only>, now: Only) -> Only {
     match before {
         Some(other) if other != now && other != Only::All => Only::All,
         _ => now,
@@ -350,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_unit_file_lines() {
+    fn command_lines_of_unit_files_are_parsed() {
         let o = options("-n -l -D -f /etc/k.conf -p /run/a -r /run/b -c /run/c -b /run/d");
         assert!(o.foreground && o.console && o.detail == 1);
         assert_eq!(o.config, PathBuf::from("/etc/k.conf"));
@@ -363,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn facilities_are_keepaliveds() {
+    fn facility_and_umask_are_parsed_as_in_keepalived() {
         assert_eq!(options("-S 3").facility, 19);
         assert_eq!(options("-S local7").facility, 23);
         assert_eq!(options("-S user").facility, 1);
@@ -379,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_takes_its_log_only_when_it_is_attached() {
+    fn config_test_takes_only_an_attached_log_file() {
         let Ok(Action::Test { log, options }) = run("-t -f x") else { panic!() };
         assert_eq!((log, options.config), (None, "x".into()));
         let Ok(Action::Test { log, .. }) = run("--config-test=/tmp/log") else { panic!() };

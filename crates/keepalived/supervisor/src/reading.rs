@@ -74,7 +74,7 @@ impl Text {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PackedText {
     /// The text without the contents of its files.
-    outline: Text,
+    metadata: Text,
     contents: Vec<Box<[u8]>>,
     /// The total length of the files, in bytes.
     pub(crate) length: usize,
@@ -82,8 +82,8 @@ pub(crate) struct PackedText {
 
 impl PackedText {
     pub(crate) fn of(read: &Read) -> Self {
-        let mut outline = Text::of(read);
-        let length = outline.files.iter().map(|file| file.text.len()).sum();
+        let mut metadata = Text::of(read);
+        let length = metadata.files.iter().map(|file| file.text.len()).sum();
         let pack = |file: &mut ConfigurationFile| {
             let (text, mut packed) = (std::mem::take(&mut file.text), Vec::new());
             // Reading from memory cannot fail.
@@ -91,8 +91,8 @@ impl PackedText {
                 DeflateEncoder::new(text.as_bytes(), Compression::fast()).read_to_end(&mut packed);
             packed.into()
         };
-        let contents = outline.files.iter_mut().map(pack).collect();
-        Self { outline, contents, length }
+        let contents = metadata.files.iter_mut().map(pack).collect();
+        Self { metadata, contents, length }
     }
 
     /// Puts a copy into a memfd, where [`Text::of_daemon`] finds it as long as the result is kept.
@@ -101,7 +101,7 @@ impl PackedText {
     }
 
     pub(crate) fn unpack(&self) -> Text {
-        let mut text = self.outline.clone();
+        let mut text = self.metadata.clone();
         for (file, packed) in text.files.iter_mut().zip(&self.contents) {
             // The data was compressed by this program, so it is valid.
             let _ = DeflateDecoder::new(&**packed).read_to_string(&mut file.text);
@@ -140,17 +140,17 @@ impl Read {
 
     /// The first finding that prevents running the configuration.
     pub(crate) fn fatal_error(&self) -> Option<&Diagnostic> {
-        let stops = |finding: &&Diagnostic| {
+        let is_fatal = |finding: &&Diagnostic| {
             finding.class == Class::Fatal
                 || finding.class == Class::Unreadable
                 || is_limit(finding)
                 || finding.code == Code::Language(Language::DuplicateVrid)
         };
-        self.findings.iter().find(stops)
+        self.findings.iter().find(is_fatal)
     }
 
     /// Whether a required include file is missing: Keepalived has an exit status for that.
-    pub(crate) fn lacks_a_file(&self) -> bool {
+    pub(crate) fn has_unreadable_file(&self) -> bool {
         self.findings.iter().any(|finding| finding.class == Class::Unreadable)
     }
 
@@ -184,7 +184,7 @@ pub struct Opened {
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
     /// A stored text, whose files take precedence over those on disk.
-    earlier: Text,
+    stored: Text,
     matches: RefCell<BTreeMap<String, Vec<String>>>,
     /// Reading a large file needs much memory.
     _steps: Option<LargeSteps>,
@@ -198,18 +198,18 @@ impl Opened {
         Ok(Self {
             path: path.to_owned(),
             main: Cell::new(Some(text)),
-            earlier: Text::default(),
+            stored: Text::default(),
             matches: RefCell::default(),
             _steps: steps,
         })
     }
 
     /// Reads from a stored text; `None` if it has no file.
-    fn earlier(text: Text) -> Option<Self> {
+    fn stored(text: Text) -> Option<Self> {
         let path = PathBuf::from(&text.files.first()?.path);
         let steps = LargeSteps::to_read(text.files.iter().map(|file| file.text.len()).sum());
         let (main, matches) = (Cell::default(), RefCell::default());
-        Some(Self { path, main, earlier: text, matches, _steps: steps })
+        Some(Self { path, main, stored: text, matches, _steps: steps })
     }
 
     pub fn path(&self) -> &Path {
@@ -228,14 +228,14 @@ impl FileSystem for Opened {
         {
             return Ok(bytes);
         }
-        match self.earlier.files.iter().find(|file| Path::new(&file.path) == path) {
+        match self.stored.files.iter().find(|file| Path::new(&file.path) == path) {
             Some(file) => Ok(file.text.clone().into_bytes()),
             None => PlainFiles.read(path),
         }
     }
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {
-        let found = match self.earlier.matches.get(pattern) {
+        let found = match self.stored.matches.get(pattern) {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
             None => PlainFiles.glob(pattern),
         };
@@ -267,18 +267,18 @@ pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
 
 /// Loads a stored text, regardless of the current state of its files; `None` if it has no file.
 pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
-    Some(read_opened(&Opened::earlier(text)?, options))
+    Some(read_opened(&Opened::stored(text)?, options))
 }
 
 fn read_opened(opened: &Opened, options: &Options) -> Read {
     let mut load = load_options(options.config_id.as_deref(), options.all_includes);
-    load.seed = opened.earlier.seed.unwrap_or(load.seed);
+    load.seed = opened.stored.seed.unwrap_or(load.seed);
     let names = MachineNames::default();
-    let mut read = once(opened, &load, &names);
+    let mut read = load_once(opened, &load, &names);
     if let Some(seed) = read.model.global.random_seed {
         // Load again, now that the random seed is known.
         load.seed = u64::from(seed);
-        read = once(opened, &load, &names);
+        read = load_once(opened, &load, &names);
     }
     render::sort(&mut read.findings, &read.sources);
     read.model.global.umask = options.umask.unwrap_or(read.model.global.umask);
@@ -292,15 +292,16 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
     read
 }
 
-fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
+fn load_once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
     // A directory with one file per instance is empty on purpose once its last instance is removed.
-    let is_vacant = |(pattern, files): (&String, &Vec<String>)| {
+    let is_empty_glob = |(pattern, files): (&String, &Vec<String>)| {
         files.is_empty() && pattern.contains(['*', '?', '['])
     };
-    let is_empty =
-        tree.items.is_empty() && !findings.iter().any(is_limit) && !matches.iter().any(is_vacant);
+    let is_empty = tree.items.is_empty()
+        && !findings.iter().any(is_limit)
+        && !matches.iter().any(is_empty_glob);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
     // An instance without exactly one name is reported and left out; the others run.
     let routers = routers.filter(|router| router.args.len() == 1);
@@ -344,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_can_be_read_again_when_its_files_are_others() {
+    fn stored_text_loads_after_its_files_have_changed() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         let router = |name: &str, vip: u8| {

@@ -4,11 +4,11 @@ use control::supervisor::FromRole;
 use role::Inherited;
 
 use crate::daemon::exit;
-use crate::daemon::kind::Kind;
+use crate::daemon::role_table::RoleKind;
 
 /// Runs a role with the descriptors that the supervisor left open.
 pub fn run<E: ToString>(name: &str, role: fn(Inherited) -> Result<(), E>) -> u8 {
-    let kind = Kind::called(name).expect("the program names only roles of the table");
+    let kind = RoleKind::by_name(name).expect("the program names only roles of the table");
     let inherited = match Inherited::take() {
         Ok(all) => all,
         Err(error) => {
@@ -26,14 +26,14 @@ pub fn run<E: ToString>(name: &str, role: fn(Inherited) -> Result<(), E>) -> u8 
     let options = &inherited.launch.options;
     crate::logs::start(&options.log, kind.ident, options.detail);
     sys::panics::end_the_process();
-    let farewell = inherited.channel.try_clone();
+    let error_channel = inherited.channel.try_clone();
     let code = match role(inherited).map_err(|error| error.to_string()) {
         Ok(()) => exit::OK,
         Err(reason) => {
             log::error!("{reason}");
             // The supervisor decides whether a restart may help.
-            let last = FromRole::Fatal { reason };
-            if let (Ok(channel), Ok(bytes)) = (farewell, serde_json::to_vec(&last)) {
+            let message = FromRole::Fatal { reason };
+            if let (Ok(channel), Ok(bytes)) = (error_channel, serde_json::to_vec(&message)) {
                 let _ = channel.send(&bytes, &[]);
             }
             exit::FATAL

@@ -16,12 +16,12 @@ pub const COMPARER_WORD: &str = "changes";
 impl Supervisor {
     /// Returns the connection to a new process. `None`: too many have not ended.
     pub(super) fn compare_files(&mut self) -> io::Result<Option<UnixStream>> {
-        if self.known.abandoned().len() >= MAX_READERS {
+        if self.lookups.abandoned().len() >= MAX_READERS {
             return Ok(None);
         }
         let (ours, theirs) = UnixStream::pair()?;
         let text = sys::memfd::sealed_by("standfast-loaded", |to| {
-            serde_json::to_writer(to, &self.orders.running()).map_err(io::Error::from)
+            serde_json::to_writer(to, &self.reload_state.running()).map_err(io::Error::from)
         })?;
         let child = Command::itself()
             .args([ROLE_WORD, COMPARER_WORD])
@@ -31,7 +31,7 @@ impl Supervisor {
             .deaf()
             .spawn()
             .map_err(io::Error::other)?;
-        self.known.reap_later(child);
+        self.lookups.reap_later(child);
         Ok(Some(ours))
     }
 }

@@ -68,7 +68,7 @@ impl Supervisor {
     }
 
     fn start_helper(&mut self, word: &str, args: &[OsString]) -> io::Result<Option<UnixStream>> {
-        if self.known.abandoned().len() >= MAX_READERS {
+        if self.lookups.abandoned().len() >= MAX_READERS {
             return Ok(None);
         }
         let (ours, theirs) = UnixStream::pair()?;
@@ -80,7 +80,7 @@ impl Supervisor {
             .deaf()
             .spawn()
             .map_err(io::Error::other)?;
-        self.known.reap_later(child);
+        self.lookups.reap_later(child);
         Ok(Some(ours))
     }
 }

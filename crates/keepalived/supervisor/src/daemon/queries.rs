@@ -21,13 +21,13 @@ use sys::process::{Child, Command};
 use sys::signals::Signals;
 
 use super::Supervisor;
-use super::kind::Kind;
-use super::orders::Requester;
+use super::requests::Requester;
+use super::role_table::RoleKind;
 use super::startup::{self, PendingSignal};
 use crate::reading::Read;
 
 /// Event loop token: the query process has exited.
-pub(super) const ANSWERED: Token = Token(5);
+pub(super) const QUERY_DONE: Token = Token(5);
 
 /// The hidden argument after `role` that starts the query process.
 pub const ANSWER_WORD: &str = "answers";
@@ -37,54 +37,54 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout at other times.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum delay before failed lookups are retried.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The maximum delay while a check or key in use is missing, because the node is unfit or in FAULT meanwhile.
-const URGENT_PAUSE: Duration = Duration::from_secs(4);
+const MAX_URGENT_BACKOFF: Duration = Duration::from_secs(4);
 
 /// Maximum size of messages in bytes.
-const MAX_QUESTIONS: u64 = 64 << 20;
-const MAX_ANSWERS: u64 = 256 << 20;
+const MAX_QUERY_BYTES: u64 = 64 << 20;
+const MAX_RESULT_BYTES: u64 = 256 << 20;
 
 /// A running query process.
 pub(super) struct Query {
     child: Child,
-    answers: File,
-    questions: Queries,
+    results: File,
+    queries: Queries,
     /// When the query times out.
-    until: u64,
+    deadline: u64,
     /// The new configuration that waits for the results.
     reload: Option<Box<Read>>,
     /// The reason for a refused reload, which is reported once the tokens have been reread.
     refusal: Option<String>,
     /// The requester of a dry run, and the verdict so far.
-    rehearsal: Option<(Requester, Verdict)>,
+    dry_run: Option<(Requester, Verdict)>,
 }
 
 impl Query {
     fn start(
-        questions: Queries,
+        queries: Queries,
         timeout: Duration,
         events: &EventLoop,
-        known: &mut Known,
+        lookups: &mut Lookups,
     ) -> io::Result<Self> {
-        let text = serde_json::to_vec(&questions).map_err(io::Error::other)?;
-        let answers = memfd::create("standfast-answers")?;
+        let text = serde_json::to_vec(&queries).map_err(io::Error::other)?;
+        let results = memfd::create("standfast-answers")?;
         let child = Command::itself()
             .args([ROLE_WORD, ANSWER_WORD])
             .descriptor(memfd::sealed("standfast-questions", &text)?.into(), fd::LAUNCH)
-            .descriptor(answers.try_clone()?.into(), fd::STORE)
+            .descriptor(results.try_clone()?.into(), fd::STORE)
             .die_with_parent(SIGKILL)
             .deaf()
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
-        if let Err(error) = events.register(&child, ANSWERED, Interest::Readable) {
+        if let Err(error) = events.register(&child, QUERY_DONE, Interest::Readable) {
             // The process may already have exited.
             let _ = child.signal(SIGKILL);
-            known.reap_later(child);
+            lookups.reap_later(child);
             return Err(error);
         }
-        let until = events.now() + timeout.as_nanos() as u64;
-        Ok(Self { child, answers, questions, until, reload: None, refusal: None, rehearsal: None })
+        let deadline = events.now() + timeout.as_nanos() as u64;
+        Ok(Self { child, results, queries, deadline, reload: None, refusal: None, dry_run: None })
     }
 
     /// Returns the results so far. A process that is still running is killed, which may take time.
@@ -95,7 +95,7 @@ impl Query {
         {
             log::warn!("process {}: {error}", self.child.id());
         }
-        latest(&memfd::read_all(&self.answers, MAX_ANSWERS).unwrap_or_default())
+        latest(&memfd::read_all(&self.results, MAX_RESULT_BYTES).unwrap_or_default())
     }
 }
 
@@ -108,7 +108,7 @@ fn latest(bytes: &[u8]) -> Outside {
 
 /// Runs the query process; returns its exit status.
 pub fn answer() -> u8 {
-    match try_to_answer() {
+    match run_queries() {
         Ok(()) => super::exit::OK,
         Err(error) => {
             eprintln!("this command is for the supervisor only ({error})");
@@ -117,17 +117,17 @@ pub fn answer() -> u8 {
     }
 }
 
-fn try_to_answer() -> io::Result<()> {
-    let questions = File::from(sys::inherited::take(fd::LAUNCH)?);
-    let mut answers = File::from(sys::inherited::take(fd::STORE)?);
-    let bytes = memfd::read_all(&questions, MAX_QUESTIONS)?;
-    let questions: Queries = serde_json::from_slice(&bytes)?;
+fn run_queries() -> io::Result<()> {
+    let queries = File::from(sys::inherited::take(fd::LAUNCH)?);
+    let mut results = File::from(sys::inherited::take(fd::STORE)?);
+    let bytes = memfd::read_all(&queries, MAX_QUERY_BYTES)?;
+    let queries: Queries = serde_json::from_slice(&bytes)?;
     let mut written = Ok(());
-    questions.answers(|found| {
+    queries.answers(|found| {
         let line = serde_json::to_vec(found).map_err(io::Error::other);
         written = line.and_then(|mut line| {
             line.push(b'\n');
-            answers.write_all(&line)
+            results.write_all(&line)
         });
     });
     written
@@ -135,9 +135,9 @@ fn try_to_answer() -> io::Result<()> {
 
 /// The checks that cannot be run and the keys that cannot be read now. This may block.
 pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
-    let (questions, mut now) = (Queries::of(model), Outside::default());
-    questions.answers(|found| now.clone_from(found));
-    questions.settle(&now, &Outside::default()).unusable
+    let (queries, mut now) = (Queries::of(model), Outside::default());
+    queries.answers(|found| now.clone_from(found));
+    queries.settle(&now, &Outside::default()).unusable
 }
 
 /// The files with keys, tokens and the API's certificate whose content a reload would replace.
@@ -154,22 +154,22 @@ fn replaced_keys(old: &Outside, new: &Outside) -> impl Iterator<Item = ChangedSe
 
 /// The results of the lookups, the running query, and the helper processes that are yet to be reaped.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct Lookups {
     /// The results that the active configuration uses.
     outside: Outside,
-    questions: Queries,
+    queries: Queries,
     /// The checks that could not be run and the keys that could not be read when the configuration was accepted.
     unusable: Vec<Unusable>,
     /// The items that retries look for.
-    lacks: BTreeSet<String>,
-    queries: Option<Query>,
+    missing: BTreeSet<String>,
+    query: Option<Query>,
     /// When failed lookups are retried, and the current backoff.
-    again: Option<(u64, Duration)>,
+    retry: Option<(u64, Duration)>,
     /// Processes that the supervisor does not wait for: killed ones, and journal readers.
     abandoned: Vec<Child>,
 }
 
-impl Known {
+impl Lookups {
     /// Runs the lookups for the first configuration, while handling signals. A second call keeps the results of the
     /// first for lookups that fail.
     ///
@@ -182,31 +182,31 @@ impl Known {
         events: &mut EventLoop,
         signals: &mut Signals,
     ) -> io::Result<PendingSignal> {
-        let questions = Queries::of(model);
-        if questions.is_empty() {
+        let queries = Queries::of(model);
+        if queries.is_empty() {
             return Ok(PendingSignal::Nothing);
         }
-        let (mut now, mut heard) = (Outside::default(), PendingSignal::Nothing);
-        match Query::start(questions.clone(), TIMEOUT, events, self) {
-            Ok(queries) => {
-                let until = Some(queries.until);
-                heard = startup::wait(ANSWERED, until, ignore_interrupt, events, signals)?;
-                now = self.end(queries, events);
+        let (mut now, mut pending) = (Outside::default(), PendingSignal::Nothing);
+        match Query::start(queries.clone(), TIMEOUT, events, self) {
+            Ok(query) => {
+                let deadline = Some(query.deadline);
+                pending = startup::wait(QUERY_DONE, deadline, ignore_interrupt, events, signals)?;
+                now = self.end(query, events);
             }
             Err(error) => log::error!("cannot look up scripts, users and keys: {error}"),
         }
-        let settled = questions.settle(&now, &self.outside);
+        let settled = queries.settle(&now, &self.outside);
         model.outside = settled.outside.clone();
-        self.use_answers(questions, settled, Duration::ZERO, events.now());
-        Ok(heard)
+        self.set_results(queries, settled, Duration::ZERO, events.now());
+        Ok(pending)
     }
 
     /// Sets the results for the active configuration. `backoff` is the previous retry delay.
-    fn use_answers(
+    fn set_results(
         &mut self,
-        questions: Queries,
+        queries: Queries,
         settled: QueryResults,
-        pause: Duration,
+        backoff: Duration,
         now: u64,
     ) {
         let is_lacking = settled.is_lacking();
@@ -222,26 +222,27 @@ impl Known {
         }
         self.outside = settled.outside;
         self.unusable = settled.unusable;
-        self.lacks = settled.lacks;
-        self.questions = questions;
-        self.again = is_lacking.then(|| self.next_query(pause, now));
+        self.missing = settled.lacks;
+        self.queries = queries;
+        self.retry = is_lacking.then(|| self.next_query(backoff, now));
     }
 
     /// When to retry failed lookups, and the new backoff, given the previous one.
-    fn next_query(&self, pause: Duration, now: u64) -> (u64, Duration) {
-        let longest = if self.missed().next().is_some() { URGENT_PAUSE } else { LONGEST_PAUSE };
-        let pause = (2 * pause).clamp(Duration::from_secs(1), longest);
-        (now + pause.as_nanos() as u64, pause)
+    fn next_query(&self, backoff: Duration, now: u64) -> (u64, Duration) {
+        let max =
+            if self.missing_in_use().next().is_some() { MAX_URGENT_BACKOFF } else { MAX_BACKOFF };
+        let backoff = (2 * backoff).clamp(Duration::from_secs(1), max);
+        (now + backoff.as_nanos() as u64, backoff)
     }
 
     /// The checks and keys that the active configuration uses but lacks. Only these may be missing in the next one.
-    pub(super) fn missed(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn missing_in_use(&self) -> impl Iterator<Item = &String> {
         self.unusable.iter().filter(|it| it.is_used).map(|it| &it.what)
     }
 
-    fn end(&mut self, mut queries: Query, events: &EventLoop) -> Outside {
-        let found = queries.end(events);
-        self.abandoned.push(queries.child);
+    fn end(&mut self, mut query: Query, events: &EventLoop) -> Outside {
+        let found = query.end(events);
+        self.abandoned.push(query.child);
         self.reap();
         found
     }
@@ -261,43 +262,43 @@ impl Known {
         self.abandoned.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
-    /// Whether the query has ended. [`ANSWERED`] may be stale, if a reload has cancelled a query in the same loop turn.
-    pub(super) fn has_answers(&self) -> bool {
-        self.queries.as_ref().is_some_and(|queries| queries.child.has_ended())
+    /// Whether the query has ended. [`QUERY_DONE`] may be stale, if a reload has cancelled a query in the same loop turn.
+    pub(super) fn is_query_done(&self) -> bool {
+        self.query.as_ref().is_some_and(|query| query.child.has_ended())
     }
 
     /// Whether a reload waits for the running query.
     pub(super) fn delays_reload(&self) -> bool {
-        self.queries.as_ref().is_some_and(|it| it.reload.is_some() || it.refusal.is_some())
+        self.query.as_ref().is_some_and(|it| it.reload.is_some() || it.refusal.is_some())
     }
 
     /// When [`Supervisor::handle_query_timeouts`] is due.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        match &self.queries {
-            Some(queries) => Some(queries.until),
-            None => self.again.map(|(at, _)| at),
+        match &self.query {
+            Some(query) => Some(query.deadline),
+            None => self.retry.map(|(at, _)| at),
         }
     }
 }
 
 impl Supervisor {
     /// Starts the lookups for a new configuration, which is applied afterwards. Returns the reason on failure.
-    pub(super) fn inquire(&mut self, read: Read) -> Option<String> {
-        self.interrupt();
-        let questions = Queries::of(&read.model);
-        if questions.is_empty() {
-            let refused = self.accept(&read);
+    pub(super) fn start_reload_query(&mut self, read: Read) -> Option<String> {
+        self.cancel_query();
+        let queries = Queries::of(&read.model);
+        if queries.is_empty() {
+            let refused = self.apply_configuration(&read);
             if refused.is_none() {
-                self.known.use_answers(questions, QueryResults::default(), Duration::ZERO, 0);
+                self.lookups.set_results(queries, QueryResults::default(), Duration::ZERO, 0);
             }
             return refused;
         }
-        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
-            Ok(queries) => {
+        match Query::start(queries, TIMEOUT, &self.events, &mut self.lookups) {
+            Ok(query) => {
                 // No role is reloading yet, but another reload must wait.
                 self.reloading = Some(u64::MAX);
                 let reload = Some(Box::new(read));
-                self.known.queries = Some(Query { reload, ..queries });
+                self.lookups.query = Some(Query { reload, ..query });
                 None
             }
             Err(error) => Some(format!("cannot look up scripts, users and keys: {error}")),
@@ -307,15 +308,15 @@ impl Supervisor {
     /// Refuses a reload. The tokens of the running configuration are read again first, so that a mistake elsewhere does
     /// not keep a revoked token valid.
     pub(super) fn refuse(&mut self, reason: &str) {
-        let questions = self.known.questions.for_tokens();
-        if questions.is_empty() {
+        let queries = self.lookups.queries.for_tokens();
+        if queries.is_empty() {
             return self.report_refusal(reason);
         }
-        self.interrupt();
-        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
+        self.cancel_query();
+        match Query::start(queries, TIMEOUT, &self.events, &mut self.lookups) {
             Ok(query) => {
                 self.reloading = Some(u64::MAX);
-                self.known.queries = Some(Query { refusal: Some(reason.to_owned()), ..query });
+                self.lookups.query = Some(Query { refusal: Some(reason.to_owned()), ..query });
             }
             Err(error) => {
                 log::error!("cannot read the tokens, so they stay valid: {error}");
@@ -327,67 +328,68 @@ impl Supervisor {
     /// Passes the results of [`Queries::for_tokens`] to the console. Nothing else changes.
     fn renew_tokens(&mut self, tokens: QueryResults) {
         for text in tokens.kept {
-            if !self.orders.warnings.contains(&text) {
+            if !self.reload_state.warnings.contains(&text) {
                 log::warn!("{text}");
-                self.orders.warnings.push(text);
+                self.reload_state.warnings.push(text);
             }
         }
-        let before = self.known.outside.clone();
-        self.known.outside.keys.extend(tokens.outside.keys);
-        self.known.outside.revoked = tokens.outside.revoked;
-        let Some(console) = Kind::called("console").filter(|_| self.known.outside != before) else {
+        let before = self.lookups.outside.clone();
+        self.lookups.outside.keys.extend(tokens.outside.keys);
+        self.lookups.outside.revoked = tokens.outside.revoked;
+        let Some(console) = RoleKind::by_name("console").filter(|_| self.lookups.outside != before)
+        else {
             return;
         };
-        match self.renew_share(console) {
-            Ok(()) => self.pass_on(console),
+        match self.update_role_config(console) {
+            Ok(()) => self.send_configuration(console),
             Err(error) => log::error!("cannot pass the tokens to the API: {error}"),
         }
     }
 
     /// Cancels the running query in favour of a more urgent one.
-    pub(super) fn interrupt(&mut self) {
-        let Some(mut queries) = self.known.queries.take() else { return };
-        if let Some((asker, mut verdict)) = queries.rehearsal.take() {
+    pub(super) fn cancel_query(&mut self) {
+        let Some(mut query) = self.lookups.query.take() else { return };
+        if let Some((requester, mut verdict)) = query.dry_run.take() {
             verdict.refused = Some("another reload has started; try again".to_owned());
-            self.answer(asker, &verdict);
+            self.respond(requester, &verdict);
         }
-        self.known.end(queries, &self.events);
+        self.lookups.end(query, &self.events);
     }
 
     /// Runs the lookups of a dry run whose text is valid, and then responds with the verdict.
     pub(super) fn dry_run_on_machine(
         &mut self,
         model: &Model,
-        asker: Requester,
+        requester: Requester,
         mut verdict: Verdict,
     ) {
-        let questions = Queries::of(model);
-        if questions.is_empty() {
-            return self.answer(asker, &verdict);
+        let queries = Queries::of(model);
+        if queries.is_empty() {
+            return self.respond(requester, &verdict);
         }
-        if self.known.delays_reload() {
+        if self.lookups.delays_reload() {
             verdict.refused = Some("a reload is in progress; try again".to_owned());
-            return self.answer(asker, &verdict);
+            return self.respond(requester, &verdict);
         }
-        self.interrupt();
-        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
-            Ok(queries) => {
-                let rehearsal = Some((asker, verdict));
-                self.known.queries = Some(Query { rehearsal, ..queries });
+        self.cancel_query();
+        match Query::start(queries, TIMEOUT, &self.events, &mut self.lookups) {
+            Ok(query) => {
+                let dry_run = Some((requester, verdict));
+                self.lookups.query = Some(Query { dry_run, ..query });
             }
             Err(error) => {
                 verdict.refused = Some(format!("cannot look up scripts, users and keys: {error}"));
-                self.answer(asker, &verdict);
+                self.respond(requester, &verdict);
             }
         }
     }
 
     /// Why a configuration is refused if it uses a check that cannot be run or a key that cannot be read, unless the
     /// daemon has already run with that error. A misspelt path must neither disable a check nor cost an address.
-    fn refusal_by_machine(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
+    fn unusable_reason(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
         let is_known = |it: &Unusable| {
-            self.known.questions.has_check(it, next)
-                || self.known.missed().any(|what| *what == it.what)
+            self.lookups.queries.has_check(it, next)
+                || self.lookups.missing_in_use().any(|what| *what == it.what)
                 || self.accepted_errors.contains(&it.what)
         };
         let Unusable { what, why, .. } =
@@ -396,56 +398,56 @@ impl Supervisor {
     }
 
     /// Handles the results of a query that has ended or timed out.
-    pub(super) fn answered(&mut self) {
-        let Some(mut queries) = self.known.queries.take() else { return };
-        let (questions, reload) = (std::mem::take(&mut queries.questions), queries.reload.take());
-        let (rehearsal, refusal) = (queries.rehearsal.take(), queries.refusal.take());
-        let mut found = self.known.end(queries, &self.events);
+    pub(super) fn handle_query_results(&mut self) {
+        let Some(mut query) = self.lookups.query.take() else { return };
+        let (queries, reload) = (std::mem::take(&mut query.queries), query.reload.take());
+        let (dry_run, refusal) = (query.dry_run.take(), query.refusal.take());
+        let mut found = self.lookups.end(query, &self.events);
         if self.stopping {
             return;
         }
         if let Some(reason) = refusal {
-            self.renew_tokens(questions.settle(&found, &self.known.outside));
+            self.renew_tokens(queries.settle(&found, &self.lookups.outside));
             return self.report_refusal(&reason);
         }
-        if reload.is_none() && rehearsal.is_none() {
-            keep_default_user(&mut found, &self.known.outside, &self.known.lacks);
+        if reload.is_none() && dry_run.is_none() {
+            keep_default_user(&mut found, &self.lookups.outside, &self.lookups.missing);
         }
-        let settled = questions.settle(&found, &self.known.outside);
-        if let Some((asker, mut verdict)) = rehearsal {
-            verdict.refused = self.refusal_by_machine(&questions, &settled);
-            verdict.settings.extend(replaced_keys(&self.known.outside, &settled.outside));
+        let settled = queries.settle(&found, &self.lookups.outside);
+        if let Some((requester, mut verdict)) = dry_run {
+            verdict.refused = self.unusable_reason(&queries, &settled);
+            verdict.settings.extend(replaced_keys(&self.lookups.outside, &settled.outside));
             verdict.warnings = settled.kept;
-            return self.answer(asker, &verdict);
+            return self.respond(requester, &verdict);
         }
         let now = self.events.now();
         let Some(reload) = reload else {
-            let pause = self.known.again.map_or(Duration::ZERO, |(_, pause)| pause);
-            let changed = settled.outside != self.known.outside;
+            let backoff = self.lookups.retry.map_or(Duration::ZERO, |(_, backoff)| backoff);
+            let changed = settled.outside != self.lookups.outside;
             // A changed user, owner or key takes effect at the next reload, as it does when nothing is missing.
-            if changed && self.known.lacks.is_subset(&settled.lacks) {
+            if changed && self.lookups.missing.is_subset(&settled.lacks) {
                 log::debug!("changes to scripts, users or keys take effect at the next reload");
-                self.known.again = Some(self.known.next_query(pause, now));
+                self.lookups.retry = Some(self.lookups.next_query(backoff, now));
                 return;
             }
-            self.known.use_answers(questions, settled, pause, now);
+            self.lookups.set_results(queries, settled, backoff, now);
             if changed {
-                self.spread();
+                self.distribute_results();
             }
             return;
         };
         for text in &settled.kept {
             log::warn!("{text}");
         }
-        self.orders.warnings.clone_from(&settled.kept);
-        if let Some(reason) = self.refusal_by_machine(&questions, &settled) {
+        self.reload_state.warnings.clone_from(&settled.kept);
+        if let Some(reason) = self.unusable_reason(&queries, &settled) {
             return self.refuse(&reason);
         }
         let mut read = reload;
         read.model.outside = settled.outside.clone();
-        match self.accept(&read) {
+        match self.apply_configuration(&read) {
             Some(reason) => self.refuse(&reason),
-            None => self.known.use_answers(questions, settled, Duration::ZERO, now),
+            None => self.lookups.set_results(queries, settled, Duration::ZERO, now),
         }
         drop(read);
         sys::memory::give_back();
@@ -453,42 +455,42 @@ impl Supervisor {
 
     /// Handles timeouts, and retries failed lookups.
     pub(super) fn handle_query_timeouts(&mut self, now: u64) {
-        if self.known.poll_timeout().is_none_or(|at| at > now) || self.stopping {
+        if self.lookups.poll_timeout().is_none_or(|at| at > now) || self.stopping {
             return;
         }
-        if self.known.queries.is_some() {
+        if self.lookups.query.is_some() {
             log::warn!("scripts, users and keys: some lookups timed out");
-            self.answered();
+            self.handle_query_results();
             return;
         }
-        let Some((_, pause)) = self.known.again else { return };
-        self.known.again = Some((now + LONGEST_PAUSE.as_nanos() as u64, pause));
+        let Some((_, backoff)) = self.lookups.retry else { return };
+        self.lookups.retry = Some((now + MAX_BACKOFF.as_nanos() as u64, backoff));
         match Query::start(
-            self.known.questions.clone(),
+            self.lookups.queries.clone(),
             BACKGROUND_TIMEOUT,
             &self.events,
-            &mut self.known,
+            &mut self.lookups,
         ) {
-            Ok(queries) => self.known.queries = Some(queries),
+            Ok(query) => self.lookups.query = Some(query),
             Err(error) => log::warn!("cannot look up scripts, users and keys: {error}"),
         }
     }
 
     /// Sends the roles their current configuration with the new results.
-    fn spread(&mut self) {
+    fn distribute_results(&mut self) {
         log::info!("missing scripts, users or keys have been found; updating the roles");
-        self.settings.renew(&self.known.outside);
-        match Kind::all().into_iter().try_for_each(|kind| self.renew_share(kind)) {
-            Ok(()) => self.pass_on_to_all(),
+        self.settings.renew(&self.lookups.outside);
+        match RoleKind::all().into_iter().try_for_each(|kind| self.update_role_config(kind)) {
+            Ok(()) => self.send_configurations(),
             Err(error) => log::error!("{error}"),
         }
     }
 
     /// Updates a role's part of the configuration with the current results.
-    fn renew_share(&mut self, kind: Kind) -> io::Result<()> {
+    fn update_role_config(&mut self, kind: RoleKind) -> io::Result<()> {
         let bytes = Mapped::of(&self.role(kind).configuration)?;
         let renewed = memfd::sealed_by("standfast-config", |to| {
-            (kind.renew_share)(&bytes, &self.known.outside, to)
+            (kind.update_config)(&bytes, &self.lookups.outside, to)
         })?;
         self.role_mut(kind).configuration = renewed;
         Ok(())
@@ -500,17 +502,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_that_are_cut_short_leave_those_before() {
+    fn truncated_line_leaves_the_previous_results() {
         let line = |user: &str| {
-            let mut known = Outside::default();
-            known.users.insert(user.to_owned(), None);
-            (serde_json::to_string(&known).unwrap() + "\n", known)
+            let mut host = Outside::default();
+            host.users.insert(user.to_owned(), None);
+            (serde_json::to_string(&host).unwrap() + "\n", host)
         };
-        let ((first, known), (second, more)) = (line("a"), line("b"));
+        let ((first, older), (second, newer)) = (line("a"), line("b"));
         let both = first.clone() + &second;
-        assert_eq!(latest(both.as_bytes()), more);
+        assert_eq!(latest(both.as_bytes()), newer);
         for cut in 0..second.len() {
-            assert_eq!(latest(&both.as_bytes()[..first.len() + cut]), known);
+            assert_eq!(latest(&both.as_bytes()[..first.len() + cut]), older);
         }
         assert_eq!(latest(b""), Outside::default());
     }

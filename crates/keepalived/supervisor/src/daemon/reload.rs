@@ -19,22 +19,26 @@ use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
 
-use super::kind::Kind;
 use super::role::{self, Role};
+use super::role_table::RoleKind;
 use super::settings::Settings;
 use super::{Supervisor, process_name};
 use crate::machine::{self, ThisMachine};
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
-const TAKEOVER: Duration = Duration::from_secs(30);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The errors that do not count as new in the next configuration: those of this one, without their positions, and those
 /// that its own requirements would cause.
 pub(super) fn known_errors(read: &Read) -> HashSet<String> {
-    let needs = needs(&read.model).map(|need| need.to_string());
+    let requirements = requirements(&read.model).map(|requirement| requirement.to_string());
     let sections = sections(&read.model).map(|(_, error)| error);
-    read.errors().map(|finding| finding.message.clone()).chain(needs).chain(sections).collect()
+    read.errors()
+        .map(|finding| finding.message.clone())
+        .chain(requirements)
+        .chain(sections)
+        .collect()
 }
 
 /// The errors of the first configuration, including its unmet requirements.
@@ -44,13 +48,13 @@ pub(super) fn first_errors(read: &Read) -> HashSet<String> {
 
 /// What an instance requires of the machine. Most instances go to FAULT without it.
 #[derive(Clone, Copy)]
-enum Need<'a> {
+enum Requirement<'a> {
     Interface(&'a str),
     /// The source address of adverts, and the keyword that sets it.
     Source(&'static str, IpAddr),
 }
 
-impl fmt::Display for Need<'_> {
+impl fmt::Display for Requirement<'_> {
     /// The error message for a requirement that is not met.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -64,19 +68,19 @@ impl fmt::Display for Need<'_> {
     }
 }
 
-fn needs(model: &Model) -> impl Iterator<Item = Need<'_>> {
+fn requirements(model: &Model) -> impl Iterator<Item = Requirement<'_>> {
     let is_own = |name: &&str| model.own_devices().any(|own| own == *name);
     let interfaces = model.interfaces().into_iter().filter(move |name| !is_own(name));
-    let speakers = model.vrrp.iter().filter_map(|it| match it.transport.is_unicast() {
+    let senders = model.vrrp.iter().filter_map(|it| match it.transport.is_unicast() {
         true => Some(("unicast_src_ip", it)),
         false => it.track_source.then_some(("mcast_src_ip", it)),
     });
     let is_static = |address| model.static_addresses.iter().any(|it| it.ip() == address);
-    let sources = speakers.filter_map(move |(keyword, it)| {
+    let sources = senders.filter_map(move |(keyword, it)| {
         let address = it.source.filter(|&ip| !it.brings(ip) && !is_static(ip))?;
-        Some(Need::Source(keyword, address))
+        Some(Requirement::Source(keyword, address))
     });
-    interfaces.map(Need::Interface).chain(sources)
+    interfaces.map(Requirement::Interface).chain(sources)
 }
 
 /// The error messages for the requirements that this machine does not meet. An interface or address may appear later,
@@ -86,11 +90,11 @@ pub fn missing(model: &Model) -> Vec<String> {
         return Vec::new();
     }
     let (machine, addresses) = (ThisMachine::default(), machine::addresses());
-    let is_missing = |need: &Need<'_>| match need {
-        Need::Interface(name) => matches!(machine.interface(name), Interface::Missing),
-        Need::Source(_, address) => !addresses.is_empty() && !addresses.contains(address),
+    let is_missing = |requirement: &Requirement<'_>| match requirement {
+        Requirement::Interface(name) => matches!(machine.interface(name), Interface::Missing),
+        Requirement::Source(_, address) => !addresses.is_empty() && !addresses.contains(address),
     };
-    needs(model).filter(is_missing).map(|need| need.to_string()).collect()
+    requirements(model).filter(is_missing).map(|requirement| requirement.to_string()).collect()
 }
 
 /// The sections that `track_proxy` names, each with the error message for its absence.
@@ -110,16 +114,16 @@ impl Supervisor {
             return;
         }
         if self.reloading.is_some() || self.upgrading.is_some() {
-            self.reload_again = true;
+            self.is_reload_due = true;
             return;
         }
         log::info!("Reloading ...");
-        self.orders.begin();
+        self.reload_state.start();
         process::systemd::reloading();
         self.touch_reload_file(true);
         let refused = match sys::panics::contained(|| self.read_and_check()) {
             Err(error) | Ok(Err(error)) => Some(error),
-            Ok(Ok(read)) => self.inquire(read),
+            Ok(Ok(read)) => self.start_reload_query(read),
         };
         sys::memory::give_back();
         if let Some(reason) = refused {
@@ -132,22 +136,22 @@ impl Supervisor {
         let read = reading::read(&self.options.config, &self.options)?;
         reading::log_findings(&read);
         self.write_findings(&read);
-        self.orders.compare(&read.sources);
-        self.orders.error = self.error_in_full(&read);
-        self.objection(&read).map_or(Ok(read), Err)
+        self.reload_state.compare(&read.sources);
+        self.reload_state.error = self.unredacted_error(&read);
+        self.refusal_reason(&read).map_or(Ok(read), Err)
     }
 
     /// Reports why a reload was refused.
     pub(super) fn report_refusal(&mut self, reason: &str) {
-        self.orders.trouble = Some(reason.to_owned());
-        if !self.roles.iter().any(Role::runs) {
+        self.reload_state.failure = Some(reason.to_owned());
+        if !self.roles.iter().any(Role::is_running) {
             log::error!("Reload refused, the running configuration stays active: {reason}");
         }
         // The roles log it and store it for `standfast status`.
         for role in &mut self.roles {
             role.refuse(reason.to_owned());
         }
-        self.reload_done();
+        self.finish_reload();
     }
 
     /// `reload_check_config LOGFILE`: every reload is checked anyway; this writes the findings to a
@@ -169,13 +173,13 @@ impl Supervisor {
     }
 
     /// For root: the finding for which a configuration is refused, including the values that it quotes.
-    pub(super) fn error_in_full(&self, read: &Read) -> Option<String> {
+    pub(super) fn unredacted_error(&self, read: &Read) -> Option<String> {
         let error = read.fatal_error().or_else(|| self.new_error(read))?;
         Some(findings::render::line(error, &read.sources))
     }
 
     /// Why a configuration is refused, if it is. Unprivileged clients see this text.
-    pub(super) fn objection(&self, read: &Read) -> Option<String> {
+    pub(super) fn refusal_reason(&self, read: &Read) -> Option<String> {
         let path = self.options.config.display();
         if read.is_empty && self.settings.wants_essential() {
             return Some(format!("{path} is empty"));
@@ -190,7 +194,7 @@ impl Supervisor {
                     .map(|error| format!("{path}: {error}"))
             })
             .or_else(|| {
-                self.unchangeable(&Settings::of(&read.model)).map(|what| format!("{path}: {what}"))
+                self.needs_restart(&Settings::of(&read.model)).map(|what| format!("{path}: {what}"))
             })
     }
 
@@ -207,7 +211,7 @@ impl Supervisor {
     }
 
     /// The error for a changed setting that needs a restart.
-    fn unchangeable(&self, new: &Settings) -> Option<String> {
+    fn needs_restart(&self, new: &Settings) -> Option<String> {
         for (what, changed) in [
             ("net_namespace", new.namespace != self.settings.namespace),
             ("net_namespace_ipvs", new.ipvs_namespace != self.settings.ipvs_namespace),
@@ -221,37 +225,38 @@ impl Supervisor {
     }
 
     /// Sends a valid configuration to the roles. Returns the reason on failure.
-    pub(super) fn accept(&mut self, read: &Read) -> Option<String> {
+    pub(super) fn apply_configuration(&mut self, read: &Read) -> Option<String> {
         let settings = Settings::of(&read.model);
-        let shares: io::Result<Vec<_>> =
-            Kind::all().into_iter().map(|kind| role::share(&read.model, kind)).collect();
-        let shares = match shares {
-            Ok(shares) => shares,
+        let configurations: io::Result<Vec<_>> =
+            RoleKind::all().into_iter().map(|kind| role::seal_config(&read.model, kind)).collect();
+        let configurations = match configurations {
+            Ok(configurations) => configurations,
             Err(error) => return Some(error.to_string()),
         };
         for notice in &settings.notices {
             log::error!("{notice}");
         }
-        self.orders.runs(read);
-        self.accepted_errors.extend(self.known.missed().cloned());
+        self.reload_state.set_running(read);
+        self.accepted_errors.extend(self.lookups.missing_in_use().cloned());
         self.known_errors = &known_errors(read) | &self.accepted_errors;
         sys::fsafe::set_umask(settings.umask);
         self.rename_processes(&settings);
         self.settings = settings;
         self.hold_fifos();
         self.generation += 1;
-        for (role, share) in self.roles.iter_mut().zip(shares) {
-            role.configure(share);
-            role.addresses = (role.kind.listens)(&read.model, &self.paths);
+        for (role, configuration) in self.roles.iter_mut().zip(configurations) {
+            role.configure(configuration);
+            role.addresses = (role.kind.listen_addresses)(&read.model, &self.paths);
         }
-        self.save();
+        self.save_configuration();
         self.publish_webhooks();
         self.watch_reload_time();
-        let reason = Reason { by: self.asked_by.take(), changes: self.orders.changes() };
+        let reason =
+            Reason { by: self.reload_requester.take(), changes: self.reload_state.changes() };
         for role in &self.roles {
-            role.tell(&ToRole::Because(reason.clone()));
+            role.send(&ToRole::Because(reason.clone()));
         }
-        self.pass_on_to_all();
+        self.send_configurations();
         None
     }
 
@@ -261,22 +266,22 @@ impl Supervisor {
         for role in &self.roles {
             let name = new.name_of(role.kind);
             if name != self.settings.name_of(role.kind) {
-                role.tell(&ToRole::Name { name: name.map_or_else(process_name, str::to_owned) });
+                role.send(&ToRole::Name { name: name.map_or_else(process_name, str::to_owned) });
             }
         }
     }
 
     /// Sends all roles their new configuration.
-    pub(super) fn pass_on_to_all(&mut self) {
-        for kind in Kind::all() {
-            self.pass_on(kind);
+    pub(super) fn send_configurations(&mut self) {
+        for kind in RoleKind::all() {
+            self.send_configuration(kind);
         }
-        self.reloading = Some(self.events.now() + TAKEOVER.as_nanos() as u64);
-        self.reload_done_if_answered();
+        self.reloading = Some(self.events.now() + APPLY_TIMEOUT.as_nanos() as u64);
+        self.finish_reload_if_done();
     }
 
     /// Sends one role its new configuration.
-    pub(super) fn pass_on(&mut self, kind: Kind) {
+    pub(super) fn send_configuration(&mut self, kind: RoleKind) {
         let wanted = self.wants(kind);
         let (generation, group) = (self.generation, self.settings.api_group_id);
         let role = self.role_mut(kind);
@@ -284,21 +289,21 @@ impl Supervisor {
             // The role is stopping. If it is needed again, it restarts with the new configuration.
             return;
         }
-        if role.runs() {
+        if role.is_running() {
             role.listen(group);
         }
         if let Some(process) = &role.process {
             // A role that is no longer needed gets it too: it removes its objects as in any reload, and then stops.
             match process.reload(generation, &role.configuration, &role.sockets) {
-                Ok(()) => role.taking_over = !kind.is_on_demand,
+                Ok(()) => role.is_reloading = !kind.is_on_demand,
                 Err(error) => {
-                    log::error!("cannot send the configuration to the {} role: {error}", kind.word);
+                    log::error!("cannot send the configuration to the {} role: {error}", kind.name);
                 }
             }
         } else if wanted {
             role.restarts.reset_backoff();
             // A role that is about to restart gets the new configuration then.
-            role.taking_over = role.applied.is_some();
+            role.is_reloading = role.applied.is_some();
             if role.start_at.is_none() || !kind.is_essential {
                 role.start_at = Some(0);
             }
@@ -312,50 +317,50 @@ impl Supervisor {
     }
 
     /// Records that a role has applied the new configuration, or will when it starts.
-    pub(super) fn taken_over(&mut self, kind: Kind) {
+    pub(super) fn handle_role_reloaded(&mut self, kind: RoleKind) {
         let role = self.role_mut(kind);
-        if !std::mem::take(&mut role.taking_over) {
+        if !std::mem::take(&mut role.is_reloading) {
             return;
         }
-        if role.runs() && !self.wants(kind) {
+        if role.is_running() && !self.wants(kind) {
             self.retire(kind);
         }
-        self.reload_done_if_answered();
+        self.finish_reload_if_done();
     }
 
-    pub(super) fn reload_done_if_answered(&mut self) {
-        let waits = self.known.delays_reload() || self.roles.iter().any(|role| role.taking_over);
+    pub(super) fn finish_reload_if_done(&mut self) {
+        let waits = self.lookups.delays_reload() || self.roles.iter().any(|role| role.is_reloading);
         if self.reloading.is_some() && !waits {
-            self.reload_done();
+            self.finish_reload();
         }
     }
 
     /// Ends a reload that has timed out, so that another one can start.
-    pub(super) fn reload_took_too_long(&mut self) {
+    pub(super) fn handle_reload_timeout(&mut self) {
         // Finish the reload below and not for one of the roles, because finishing may start the next reload.
         self.reloading = None;
-        for kind in Kind::all() {
-            if self.role(kind).taking_over {
+        for kind in RoleKind::all() {
+            if self.role(kind).is_reloading {
                 let reason =
-                    format!("the {} role did not apply the configuration in time", kind.word);
+                    format!("the {} role did not apply the configuration in time", kind.name);
                 log::error!("{reason}");
-                self.orders.trouble = Some(reason);
-                self.taken_over(kind);
+                self.reload_state.failure = Some(reason);
+                self.handle_role_reloaded(kind);
             }
         }
-        self.reload_done();
+        self.finish_reload();
     }
 
     /// Reports the result of the reload, and starts the next one if it is queued.
-    fn reload_done(&mut self) {
+    fn finish_reload(&mut self) {
         self.reloading = None;
         self.touch_reload_file(false);
         process::systemd::ready();
-        let (askers, verdict) = self.orders.end(self.generation);
-        for asker in askers {
-            self.answer(asker, &verdict);
+        let (requesters, verdict) = self.reload_state.finish(self.generation);
+        for requester in requesters {
+            self.respond(requester, &verdict);
         }
-        if std::mem::take(&mut self.reload_again) {
+        if std::mem::take(&mut self.is_reload_due) {
             self.reload();
         }
     }
@@ -368,18 +373,19 @@ impl Supervisor {
     }
 
     /// Creates `reload_file` at the start of a reload, and removes it at the end.
-    fn touch_reload_file(&mut self, begins: bool) {
+    fn touch_reload_file(&mut self, is_start: bool) {
         // The new configuration may name another file.
-        let path = if begins { self.settings.reload_file.clone() } else { self.reload_file.take() };
+        let path =
+            if is_start { self.settings.reload_file.clone() } else { self.reload_file.take() };
         let Some(path) = path else { return };
-        let done = match begins {
+        let done = match is_start {
             true => sys::fsafe::replace(&path, b"", 0o600),
             false => std::fs::remove_file(&path),
         };
         if let Err(error) = done {
             log::debug!("{}: {error}", path.display());
         }
-        self.reload_file = begins.then_some(path);
+        self.reload_file = is_start.then_some(path);
     }
 
     /// Publishes the webhooks for the proxies of this machine, which call them too.
@@ -393,17 +399,17 @@ impl Supervisor {
     }
 
     /// `config_save_dir`: saves each applied configuration with a timestamp.
-    pub(super) fn save(&self) {
+    pub(super) fn save_configuration(&self) {
         let Some(directory) = &self.settings.save_dir else { return };
-        let stamp = SystemTime::now()
+        let timestamp = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .map_or(0, |since| since.as_secs());
-        let files = self.orders.running().files;
+        let files = self.reload_state.running().files;
         let Some((main, included)) = files.split_first() else { return };
         // If this fails, writing the file reports the error.
         let _ = sys::fsafe::make_directory(directory, 0o700);
-        let write = |ending: &str, text: &[u8]| {
-            let name = format!("keepalived.conf.{stamp}.{}{ending}", self.generation);
+        let write = |suffix: &str, text: &[u8]| {
+            let name = format!("keepalived.conf.{timestamp}.{}{suffix}", self.generation);
             let path = directory.join(name);
             if let Err(error) = sys::fsafe::replace(&path, text, 0o600) {
                 log::warn!("config_save_dir: {}: {error}", path.display());
@@ -413,7 +419,7 @@ impl Supervisor {
         let bytes = sys::fsafe::read(&self.options.config);
         write("", bytes.as_deref().unwrap_or(main.text.as_bytes()));
         if !included.is_empty() {
-            write(".included", super::orders::text(included).as_bytes());
+            write(".included", super::requests::text(included).as_bytes());
         }
     }
 }

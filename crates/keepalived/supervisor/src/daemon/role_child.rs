@@ -14,18 +14,18 @@ use sys::event_loop::EventLoop;
 use sys::process::{Command, Stdio};
 use sys::signals::Signal;
 
-use super::kind::{Kind, Sign};
+use super::bfd_states::PendingStates;
 use super::process_name;
-use super::queries::Known;
-use super::sessions::PendingStates;
+use super::queries::Lookups;
+use super::role_table::{RoleEvent, RoleKind};
 use super::sockets::Sockets;
 
 /// How long a dying process may take to exit. A thread that waits for a disk delays the exit, but runs no more code.
-const DYING: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parameters of a new role process.
 pub(super) struct ProcessParameters<'a> {
-    pub(super) kind: Kind,
+    pub(super) kind: RoleKind,
     pub(super) launch: &'a [u8],
     /// The role's part of the configuration.
     pub(super) configuration: &'a File,
@@ -40,40 +40,43 @@ pub(super) struct ProcessParameters<'a> {
 
 /// A running role.
 pub(super) struct Process {
-    kind: Kind,
+    kind: RoleKind,
     pub(super) child: ChildHandle,
-    untold: PendingStates,
+    pending_states: PendingStates,
     /// The process is dying, and counts as exited from this time on.
-    given_up_at: Option<u64>,
+    abandon_at: Option<u64>,
 }
 
 impl Process {
-    fn new(kind: Kind, child: ChildHandle) -> Self {
-        Self { kind, child, untold: PendingStates::default(), given_up_at: None }
+    fn new(kind: RoleKind, child: ChildHandle) -> Self {
+        Self { kind, child, pending_states: PendingStates::default(), abandon_at: None }
     }
 
     /// Starts a role.
     ///
     /// # Errors
     /// Out of processes, descriptors or memory.
-    pub(super) fn start(birth: &ProcessParameters<'_>, events: &EventLoop) -> io::Result<Self> {
-        let output = || if birth.foreground { Stdio::Inherit } else { Stdio::Null };
-        let launch = sys::memfd::sealed("standfast-launch", birth.launch)?;
+    pub(super) fn start(
+        parameters: &ProcessParameters<'_>,
+        events: &EventLoop,
+    ) -> io::Result<Self> {
+        let output = || if parameters.foreground { Stdio::Inherit } else { Stdio::Null };
+        let launch = sys::memfd::sealed("standfast-launch", parameters.launch)?;
         let (ours, theirs) = Channel::pair()?;
-        birth.sockets.pass(&ours)?;
+        parameters.sockets.pass(&ours)?;
         let command = Command::itself()
-            .name(birth.name.map_or_else(process_name, str::to_owned))
-            .args([ROLE_WORD, birth.kind.word])
+            .name(parameters.name.map_or_else(process_name, str::to_owned))
+            .args([ROLE_WORD, parameters.kind.name])
             // The role ignores these arguments, but monitoring may need them: Neutron searches them for its router id.
             .args(std::env::args_os().skip(1))
             .stdout(output())
             .stderr(output())
             // `killall -HUP keepalived` may reach the role before it has set up signal handling.
             .blocking(&Signal::ALL)
-            .descriptor(birth.store.try_clone()?.into(), fd::STORE)
+            .descriptor(parameters.store.try_clone()?.into(), fd::STORE)
             .descriptor(launch.into(), fd::LAUNCH)
-            .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL);
-        let mut process = Self::new(birth.kind, ChildHandle::spawn(command, (ours, theirs))?);
+            .descriptor(parameters.configuration.try_clone()?.into(), fd::MODEL);
+        let mut process = Self::new(parameters.kind, ChildHandle::spawn(command, (ours, theirs))?);
         if let Err(error) = process.watch(events) {
             // Otherwise the role would assume that the supervisor has died, and remove what its successor sets up.
             process.child.kill_and_wait();
@@ -87,7 +90,7 @@ impl Process {
     /// # Errors
     /// Its descriptors were not inherited.
     pub(super) fn inherited(
-        kind: Kind,
+        kind: RoleKind,
         child: InheritedChild,
         events: &EventLoop,
     ) -> io::Result<Self> {
@@ -97,7 +100,11 @@ impl Process {
     }
 
     fn watch(&self, events: &EventLoop) -> io::Result<()> {
-        self.child.register(events, self.kind.token(Sign::Message), self.kind.token(Sign::End))
+        self.child.register(
+            events,
+            self.kind.token(RoleEvent::Message),
+            self.kind.token(RoleEvent::Exit),
+        )
     }
 
     pub(super) fn id(&self) -> u32 {
@@ -112,7 +119,7 @@ impl Process {
                 Ok(Some(bytes)) => match serde_json::from_slice(&bytes) {
                     Ok(message) => out.push(message),
                     Err(error) => {
-                        log::warn!("unknown message from the {} role: {error}", self.kind.word);
+                        log::warn!("unknown message from the {} role: {error}", self.kind.name);
                     }
                 },
                 Ok(None) => return out,
@@ -129,28 +136,32 @@ impl Process {
     ///
     /// # Errors
     /// The role does not read, or has ended.
-    pub(super) fn tell(&self, what: &ToRole) -> io::Result<()> {
-        self.send(what, &[])
+    pub(super) fn send(&self, message: &ToRole) -> io::Result<()> {
+        self.send_message(message, &[])
     }
 
     /// Sends the state of a BFD session as soon as the channel has room.
-    pub(super) fn tell_session(&mut self, name: &str, up: bool) {
-        self.untold.tell(name, up, &self.child.channel);
+    pub(super) fn send_session_state(&mut self, name: &str, up: bool) {
+        self.pending_states.send(name, up, &self.child.channel);
     }
 
     /// Sends the session states that were queued while the channel was full.
     pub(super) fn flush(&mut self) {
-        self.untold.flush(&self.child.channel);
+        self.pending_states.flush(&self.child.channel);
     }
 
     /// When [`Self::flush`] is due.
     pub(super) fn flush_at(&self, now: u64) -> Option<u64> {
-        self.untold.poll_timeout(now)
+        self.pending_states.poll_timeout(now)
     }
 
     /// Sends a message with a descriptor.
-    pub(super) fn hand(&self, what: &ToRole, descriptor: BorrowedFd<'_>) -> io::Result<()> {
-        self.send(what, &[descriptor])
+    pub(super) fn send_with_descriptor(
+        &self,
+        message: &ToRole,
+        descriptor: BorrowedFd<'_>,
+    ) -> io::Result<()> {
+        self.send_message(message, &[descriptor])
     }
 
     /// Sends a new configuration.
@@ -161,19 +172,19 @@ impl Process {
         sockets: &Sockets,
     ) -> io::Result<()> {
         sockets.pass(&self.child.channel)?;
-        self.send(&ToRole::Reload { generation }, &[configuration.as_fd()])
+        self.send_message(&ToRole::Reload { generation }, &[configuration.as_fd()])
     }
 
-    fn send(&self, what: &ToRole, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-        self.child.channel.send(&serde_json::to_vec(what)?, descriptors)
+    fn send_message(&self, message: &ToRole, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+        self.child.channel.send(&serde_json::to_vec(message)?, descriptors)
     }
 
     pub(super) fn kill(&mut self, now: u64) {
-        if self.may_be_given_up() {
-            self.given_up_at.get_or_insert(now + DYING.as_nanos() as u64);
+        if self.can_be_abandoned() {
+            self.abandon_at.get_or_insert(now + EXIT_TIMEOUT.as_nanos() as u64);
         }
         if let Err(error) = self.child.kill() {
-            log::error!("cannot kill the {} role: {error}", self.kind.word);
+            log::error!("cannot kill the {} role: {error}", self.kind.name);
             // The role has switched to the user `nobody`, and the supervisor lacks `CAP_KILL`. A role also exits when
             // its channel is closed.
             let _ = self.child.channel.hang_up();
@@ -181,34 +192,34 @@ impl Process {
     }
 
     /// An on-demand role is always awaited: it writes to no disk, and its successor needs its ports.
-    fn may_be_given_up(&self) -> bool {
+    fn can_be_abandoned(&self) -> bool {
         !self.kind.is_on_demand
     }
 
     /// Whether the process counts as exited, because it has been dying for too long.
-    pub(super) fn is_given_up(&mut self, now: u64) -> bool {
-        if self.given_up_at.is_none() && self.may_be_given_up() && self.child.process.is_ending() {
-            self.given_up_at = Some(now + DYING.as_nanos() as u64);
+    pub(super) fn is_stuck(&mut self, now: u64) -> bool {
+        if self.abandon_at.is_none() && self.can_be_abandoned() && self.child.process.is_ending() {
+            self.abandon_at = Some(now + EXIT_TIMEOUT.as_nanos() as u64);
         }
-        self.given_up_at.is_some_and(|at| at <= now)
+        self.abandon_at.is_some_and(|at| at <= now)
     }
 
-    /// When [`Self::is_given_up`] is due: at `next_check`, unless the process is known to be dying.
-    pub(super) fn poll_timeout(&self, look: u64) -> Option<u64> {
-        self.given_up_at.or(self.may_be_given_up().then_some(look))
+    /// When [`Self::is_stuck`] is due: at `next_check`, unless the process is known to be dying.
+    pub(super) fn poll_timeout(&self, next_check: u64) -> Option<u64> {
+        self.abandon_at.or(self.can_be_abandoned().then_some(next_check))
     }
 
     /// Returns the exit status if the process has exited. Otherwise `lookups` reaps it later.
-    pub(super) fn end(mut self, known: &mut Known, events: &EventLoop) -> Option<ExitStatus> {
+    pub(super) fn reap(mut self, lookups: &mut Lookups, events: &EventLoop) -> Option<ExitStatus> {
         self.child.deregister(events);
         let status = self.child.process.try_wait().ok()?;
         if status.is_none() {
-            let (role, pid) = (self.kind.word, self.id());
+            let (role, pid) = (self.kind.name, self.id());
             log::error!(
                 "process {pid} of the {role} role hangs in the kernel; continuing without \
                  waiting for it"
             );
-            known.reap_later(self.child.process);
+            lookups.reap_later(self.child.process);
         }
         status
     }

@@ -9,39 +9,39 @@ use notify::channels::hold_fifo;
 use process::restart::Decision;
 use sys::caps::{self, Capability};
 
-use super::kind::{Keep, Kind, Sign};
 use super::role::Role;
 use super::role_child::{Process, ProcessParameters};
+use super::role_table::{Keep, RoleEvent, RoleKind};
 use super::sockets::Sockets;
 use super::{Supervisor, exit, journals, log_options};
 use crate::options::Only;
 
 /// Timeout and interval for waiting until the role of a killed supervisor has exited.
-const PREDECESSOR: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(50);
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Timeout for a role that cleans up after a crash.
-const CLEANING: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Supervisor {
-    pub(super) fn role(&self, kind: Kind) -> &Role {
-        &self.roles[kind.place()]
+    pub(super) fn role(&self, kind: RoleKind) -> &Role {
+        &self.roles[kind.index()]
     }
 
-    pub(super) fn role_mut(&mut self, kind: Kind) -> &mut Role {
-        &mut self.roles[kind.place()]
+    pub(super) fn role_mut(&mut self, kind: RoleKind) -> &mut Role {
+        &mut self.roles[kind.index()]
     }
 
     /// Whether the configuration needs this role and the command line allows it.
-    pub(super) fn wants(&self, kind: Kind) -> bool {
-        self.settings.wants_with(&self.options, kind)
+    pub(super) fn wants(&self, kind: RoleKind) -> bool {
+        self.settings.needs_role(&self.options, kind)
     }
 
     /// Starts the due roles. Returns whether there were any.
     pub(super) fn start_due(&mut self) -> bool {
         let now = self.events.now();
         let due = |role: &Role| role.start_at.is_some_and(|at| at <= now);
-        let kinds: Vec<Kind> = self.roles.iter().filter(|r| due(r)).map(|r| r.kind).collect();
+        let kinds: Vec<RoleKind> = self.roles.iter().filter(|r| due(r)).map(|r| r.kind).collect();
         for kind in &kinds {
             if kind.is_on_demand && self.settings.is_in_group {
                 self.role(*kind).ignore_clients(&self.events);
@@ -49,7 +49,7 @@ impl Supervisor {
                 self.start_role(*kind, false);
             } else if kind.is_on_demand {
                 self.await_client(*kind);
-            } else if !self.postponed(*kind, now) {
+            } else if !self.postpone_start(*kind, now) {
                 self.role_mut(*kind).start_at = None;
                 self.start_role(*kind, false);
             }
@@ -58,9 +58,9 @@ impl Supervisor {
     }
 
     /// Listens for a role that is started when a client connects.
-    fn await_client(&mut self, kind: Kind) {
+    fn await_client(&mut self, kind: RoleKind) {
         let group = self.settings.api_group_id;
-        let role = &mut self.roles[kind.place()];
+        let role = &mut self.roles[kind.index()];
         role.ignore_clients(&self.events);
         role.listen(group);
         role.await_client(&self.events);
@@ -68,72 +68,73 @@ impl Supervisor {
 
     /// Delays a role's first start while the role of a killed supervisor is still removing objects
     /// that might be the same.
-    fn postponed(&mut self, kind: Kind, now: u64) -> bool {
-        let role = &mut self.roles[kind.place()];
+    fn postpone_start(&mut self, kind: RoleKind, now: u64) -> bool {
+        let role = &mut self.roles[kind.index()];
         // After a crash or an upgrade, the predecessor was a child of this supervisor and has already exited.
-        if !kind.waits_for_predecessor || role.restarts.total_crashes() > 0 || role.continues {
+        if !kind.waits_for_predecessor || role.restarts.total_crashes() > 0 || role.is_inherited {
             return false;
         }
         let Some(file) = self.paths.pid_of(kind) else { return false };
         let Some(pid) = sys::pidfile::running(file) else { return false };
-        if role.waits_until.is_none() {
-            let (role, file) = (kind.word, file.display());
+        if role.predecessor_deadline.is_none() {
+            let (role, file) = (kind.name, file.display());
             log::info!("the {role} role is waiting for process {pid} (from {file}) to exit");
         }
-        let until = *role.waits_until.get_or_insert(now + PREDECESSOR.as_nanos() as u64);
+        let until =
+            *role.predecessor_deadline.get_or_insert(now + PREDECESSOR_TIMEOUT.as_nanos() as u64);
         if now >= until {
             return false;
         }
-        role.start_at = Some(now + LOOK.as_nanos() as u64);
+        role.start_at = Some(now + POLL_INTERVAL.as_nanos() as u64);
         true
     }
 
-    fn start_role(&mut self, kind: Kind, release: bool) {
+    fn start_role(&mut self, kind: RoleKind, release: bool) {
         if !release {
             let group = self.settings.api_group_id;
             self.role_mut(kind).listen(group);
         }
         let process = self.launch(kind, release).and_then(|launch| {
             let settings = &self.settings;
-            let birth = ProcessParameters {
+            let parameters = ProcessParameters {
                 kind,
                 launch: &launch,
-                configuration: self.role(kind).first_configuration(),
+                configuration: self.role(kind).start_configuration(),
                 sockets: &self.role(kind).sockets,
                 store: &self.role(kind).store,
                 name: settings.name_of(kind),
                 foreground: self.options.foreground,
             };
-            Process::start(&birth, &self.events)
+            Process::start(&parameters, &self.events)
         });
         match process {
             Ok(process) => {
                 let (pid_file, now) = (self.paths.pid_of(kind), self.events.now());
-                let role = &mut self.roles[kind.place()];
+                let role = &mut self.roles[kind.index()];
                 role.restarts.started();
                 role.set_process(process, pid_file, now);
                 for (name, &up) in &self.sessions {
-                    role.tell_session(name, up);
+                    role.send_session_state(name, up);
                 }
                 if self.options.only == Some(Only::Vrrp) {
                     // This daemon does not manage the virtual servers.
-                    role.tell_session(IPVS, true);
+                    role.send_session_state(IPVS, true);
                 }
-                role.catches_up = role.applied.is_some() && !release;
-                if role.catches_up {
-                    self.pass_on(kind);
+                role.is_catching_up = role.applied.is_some() && !release;
+                if role.is_catching_up {
+                    self.send_configuration(kind);
                 }
             }
             Err(error) => {
-                log::error!("cannot start the {} role: {error}", kind.word);
+                log::error!("cannot start the {} role: {error}", kind.name);
                 self.presume_no_ipvs(kind);
                 if !release {
                     let now = Duration::from_nanos(self.events.now());
                     let decision = self.role_mut(kind).restarts.spawn_failed(now);
-                    self.start_again(kind, decision);
+                    self.schedule_restart(kind, decision);
                 }
                 if release || self.role(kind).restarts.has_failed_over() {
-                    self.take_away(kind);
+                    self.remove_leftovers_and_state(kind);
                 }
             }
         }
@@ -141,21 +142,22 @@ impl Supervisor {
 
     /// Removes what a dead process has left, without starting another one. The next process starts without state,
     /// because another node has taken over meanwhile. If this fails for an essential role, the daemon exits.
-    fn take_away(&mut self, kind: Kind) {
+    fn remove_leftovers_and_state(&mut self, kind: RoleKind) {
         if self.remove_leftovers(kind) {
             let role = self.role_mut(kind);
-            role.forget_state();
+            role.clear_state();
             role.sockets = Sockets::default();
         }
     }
 
     /// Removes the objects of a role from the kernel in this process. Returns whether they are gone.
-    fn remove_leftovers(&mut self, kind: Kind) -> bool {
-        let (role, keep) = (self.role(kind), self.keeps(true));
-        let Err(error) = (kind.take_away)(role.first_configuration(), &role.store, keep) else {
+    fn remove_leftovers(&mut self, kind: RoleKind) -> bool {
+        let (role, keep) = (self.role(kind), self.objects_to_keep(true));
+        let Err(error) = (kind.remove_leftovers)(role.start_configuration(), &role.store, keep)
+        else {
             return true;
         };
-        log::error!("cannot clean up after the {} role: {error}", kind.word);
+        log::error!("cannot clean up after the {} role: {error}", kind.name);
         if kind.is_essential {
             self.exit = exit::FATAL;
             self.stop_roles();
@@ -165,7 +167,7 @@ impl Supervisor {
 
     /// What stays in the kernel when a role exits. `-V` and `-I` apply only when the daemon stops: an earlier cleanup
     /// (`release`) removes what a reload has dropped. A failing daemon releases its addresses for another node.
-    fn keeps(&self, release: bool) -> Keep {
+    fn objects_to_keep(&self, release: bool) -> Keep {
         let is_planned = self.stopping && self.exit == exit::OK;
         Keep {
             addresses: self.options.keep_addresses && (is_planned || !release),
@@ -174,20 +176,20 @@ impl Supervisor {
     }
 
     /// Encodes the launch message.
-    fn launch(&self, kind: Kind, release: bool) -> io::Result<Vec<u8>> {
-        let keep = self.keeps(release);
+    fn launch(&self, kind: RoleKind, release: bool) -> io::Result<Vec<u8>> {
+        let keep = self.objects_to_keep(release);
         let launch = Launch {
-            role: kind.word.to_owned(),
+            role: kind.name.to_owned(),
             generation: self.generation,
             restarts: self.role(kind).restarts.total_crashes(),
-            continues: self.role(kind).continues,
+            continues: self.role(kind).is_inherited,
             death: self.role(kind).death.clone(),
             release,
             sockets: self.role(kind).sockets.len(),
             config_file: self.options.config.clone(),
             options: LaunchOptions {
                 dump_dir: dump_dir(),
-                journal: Some(journals::path(&self.options, &self.settings, kind.word)),
+                journal: Some(journals::path(&self.options, &self.settings, kind.name)),
                 override_store: Some(self.override_store()),
                 keep_addresses: keep.addresses,
                 keep_services: keep.services,
@@ -204,22 +206,22 @@ impl Supervisor {
     }
 
     /// Handles an event of a role's process.
-    pub(super) fn hear(&mut self, kind: Kind, sign: Sign) {
-        match sign {
-            Sign::Message => self.hear_role(kind),
-            Sign::End => self.role_ended(kind),
+    pub(super) fn handle_role_event(&mut self, kind: RoleKind, event: RoleEvent) {
+        match event {
+            RoleEvent::Message => self.handle_role_messages(kind),
+            RoleEvent::Exit => self.handle_role_exit(kind),
             // The waiting client is served by the new process.
-            Sign::Client => {
+            RoleEvent::Client => {
                 self.role(kind).ignore_clients(&self.events);
-                if !self.role(kind).runs() && !self.stopping {
+                if !self.role(kind).is_running() && !self.stopping {
                     self.start_role(kind, false);
                 }
             }
         }
     }
 
-    fn hear_role(&mut self, kind: Kind) {
-        let role = &mut self.roles[kind.place()];
+    fn handle_role_messages(&mut self, kind: RoleKind) {
+        let role = &mut self.roles[kind.index()];
         let messages = match &mut role.process {
             Some(process) => process.messages(&self.events),
             None => return,
@@ -230,30 +232,30 @@ impl Supervisor {
         for message in messages {
             match message {
                 FromRole::Ready => self.role_mut(kind).ready = true,
-                FromRole::RefusalNoted => self.role_mut(kind).refusal_is_noted(),
+                FromRole::RefusalNoted => self.role_mut(kind).clear_refusal(),
                 // Ignore a late response. The response to the latest configuration follows.
                 FromRole::Reloaded { generation } | FromRole::ReloadFailed { generation, .. }
                     if generation != self.generation => {}
                 FromRole::Reloaded { .. } => {
-                    self.role_mut(kind).is_up_to_date();
-                    self.taken_over(kind);
+                    self.role_mut(kind).mark_up_to_date();
+                    self.handle_role_reloaded(kind);
                 }
                 FromRole::ReloadFailed { reason, .. } => {
                     let reason = format!(
                         "the {} role could not apply the configuration: {reason}",
-                        kind.word
+                        kind.name
                     );
                     log::error!("{reason}");
-                    self.orders.trouble = Some(reason);
-                    self.taken_over(kind);
+                    self.reload_state.failure = Some(reason);
+                    self.handle_role_reloaded(kind);
                 }
                 FromRole::Status { text } => {
                     self.role_mut(kind).status = text;
                     let all = self.roles.iter().map(|role| role.status.as_str());
-                    let told: Vec<&str> = all.filter(|text| !text.is_empty()).collect();
-                    process::systemd::status(&told.join("; "));
+                    let texts: Vec<&str> = all.filter(|text| !text.is_empty()).collect();
+                    process::systemd::status(&texts.join("; "));
                 }
-                FromRole::Session { name, up } => self.pass_session(kind, name, up),
+                FromRole::Session { name, up } => self.forward_session_state(kind, name, up),
                 FromRole::StopExtended { by } => {
                     if let Some(at) = &mut self.role_mut(kind).kill_at {
                         *at = at.saturating_add(by.as_nanos() as u64);
@@ -264,13 +266,13 @@ impl Supervisor {
                 FromRole::Withdrawn => {
                     self.role_mut(kind).withdrawn = true;
                     if self.stopping {
-                        self.stop_in_turn();
+                        self.stop_next_role();
                     }
                 }
                 FromRole::FifoOpened => self.hold_fifos(),
-                FromRole::ChecksEnded => self.checks_ended(kind),
-                FromRole::Ask { id, question } => self.hear_question(kind, id, question),
-                FromRole::Fatal { reason } => self.cannot_work(kind, &reason),
+                FromRole::ChecksEnded => self.handle_checks_ended(kind),
+                FromRole::Ask { id, question } => self.handle_request(kind, id, question),
+                FromRole::Fatal { reason } => self.handle_fatal_error(kind, &reason),
             }
         }
     }
@@ -285,31 +287,31 @@ impl Supervisor {
     }
 
     /// Forwards the state of a BFD session from the role that runs it to the other roles.
-    fn pass_session(&mut self, from: Kind, name: String, up: bool) {
+    fn forward_session_state(&mut self, from: RoleKind, name: String, up: bool) {
         for role in self.roles.iter_mut().filter(|role| role.kind != from) {
-            role.tell_session(&name, up);
+            role.send_session_state(&name, up);
         }
         self.sessions.insert(name, up);
     }
 
     /// A balancer that fails before its first report of IPVS has set up no virtual server.
-    fn presume_no_ipvs(&mut self, failed: Kind) {
-        if failed.alone == Some(Only::Checks) && !self.sessions.contains_key(IPVS) {
-            self.pass_session(failed, IPVS.to_owned(), false);
+    fn presume_no_ipvs(&mut self, failed: RoleKind) {
+        if failed.only_option == Some(Only::Checks) && !self.sessions.contains_key(IPVS) {
+            self.forward_session_state(failed, IPVS.to_owned(), false);
         }
     }
 
     /// Handles a role's report that it cannot run on this machine and is exiting.
-    fn cannot_work(&mut self, kind: Kind, reason: &str) {
-        log::error!("the {} role cannot run on this machine: {reason}", kind.word);
+    fn handle_fatal_error(&mut self, kind: RoleKind, reason: &str) {
+        log::error!("the {} role cannot run on this machine: {reason}", kind.name);
         let needed = [Capability::NetAdmin, Capability::NetRaw];
         let permitted = needed.into_iter().all(caps::has);
         let role = self.role_mut(kind);
         // The role has run before, so it is probably short of threads or descriptors. Its exit counts as a crash.
-        if permitted && (role.ready || role.continues) {
+        if permitted && (role.ready || role.is_inherited) {
             return;
         }
-        role.hopeless = true;
+        role.cannot_run = true;
         if !kind.is_essential {
             return;
         }
@@ -318,40 +320,40 @@ impl Supervisor {
     }
 
     /// Continues without processes that are dying but do not exit: their addresses must not stay without adverts.
-    pub(super) fn give_up_dying(&mut self, now: u64) {
-        for kind in Kind::all() {
-            if self.role_mut(kind).process.as_mut().is_some_and(|it| it.is_given_up(now)) {
-                self.role_ended(kind);
+    pub(super) fn abandon_stuck_processes(&mut self, now: u64) {
+        for kind in RoleKind::all() {
+            if self.role_mut(kind).process.as_mut().is_some_and(|it| it.is_stuck(now)) {
+                self.handle_role_exit(kind);
             }
         }
     }
 
-    fn role_ended(&mut self, kind: Kind) {
-        self.ended(kind);
+    fn handle_role_exit(&mut self, kind: RoleKind) {
+        self.reap_role(kind);
         if self.stopping {
-            self.stop_in_turn();
+            self.stop_next_role();
         }
     }
 
     /// Reaps a role's process, and restarts the role or cleans up after it.
-    fn ended(&mut self, kind: Kind) {
+    fn reap_role(&mut self, kind: RoleKind) {
         // Read its last messages first.
-        self.hear_role(kind);
-        let role = &mut self.roles[kind.place()];
+        self.handle_role_messages(kind);
+        let role = &mut self.roles[kind.index()];
         let Some(process) = role.process.take() else { return };
         let uptime = process.child.uptime(self.events.now());
-        let ended = process.end(&mut self.known, &self.events);
+        let exit_status = process.reap(&mut self.lookups, &self.events);
         role.kill_at = None;
         if std::mem::take(&mut role.outdated) && !self.stopping {
-            self.goes_on(kind);
+            self.replace_outdated(kind);
             return;
         }
         if std::mem::take(&mut role.cleaning) {
-            if !ended.is_some_and(|status| status.success()) {
+            if !exit_status.is_some_and(|status| status.success()) {
                 // On a machine that is short of CPU time or memory, another process would fail too.
                 log::error!(
                     "the cleanup process for the {} role failed; cleaning up in the supervisor",
-                    kind.word
+                    kind.name
                 );
                 self.remove_leftovers(kind);
             }
@@ -359,57 +361,59 @@ impl Supervisor {
                 // The role may have died after applying a part of the latest configuration.
                 self.clean_up(kind);
             } else {
-                self.stopped(kind);
+                self.handle_stopped(kind);
             }
             return;
         }
         if self.stopping || role.retiring {
-            match ended {
-                Some(status) if status.success() => self.stopped(kind),
+            match exit_status {
+                Some(status) if status.success() => self.handle_stopped(kind),
                 // The role cannot run on this machine and never has, not even before an upgrade.
-                _ if role.hopeless && !role.ready && !role.continues => self.stopped(kind),
+                _ if role.cannot_run && !role.ready && !role.is_inherited => {
+                    self.handle_stopped(kind)
+                }
                 _ => {
                     // The role was killed while stopping.
                     log::error!(
                         "the {} role did not stop properly; cleaning up after it",
-                        kind.word
+                        kind.name
                     );
                     self.clean_up(kind);
                 }
             }
             return;
         }
-        self.orders.forget(kind);
-        if kind.is_on_demand && ended.is_some_and(|status| status.success()) {
+        self.reload_state.remove_requesters(kind);
+        if kind.is_on_demand && exit_status.is_some_and(|status| status.success()) {
             // The role has no more clients.
             role.start_at = Some(0);
             return;
         }
         role.died = !kind.is_on_demand;
-        let how =
-            ended.map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string());
-        log::error!("the {} role died: {how}", kind.word);
+        let how = exit_status
+            .map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string());
+        log::error!("the {} role died: {how}", kind.name);
         role.death = Some(Death { at: control::Timestamp::now(), how });
         self.presume_no_ipvs(kind);
         if self.options.no_respawn && !kind.is_on_demand {
             log::error!("not restarting it (--dont-respawn)");
-            let works = |role: &Role| role.runs() && !role.kind.is_on_demand;
-            if kind.is_essential || !self.roles.iter().any(works) {
+            let is_active = |role: &Role| role.is_running() && !role.kind.is_on_demand;
+            if kind.is_essential || !self.roles.iter().any(is_active) {
                 self.exit = exit::FATAL;
                 self.stop_roles();
                 return;
             }
         } else {
-            self.after_death(kind, uptime);
+            self.handle_crash(kind, uptime);
         }
         if self.role(kind).applied.is_none() {
             // The role restarts with the new configuration.
-            self.taken_over(kind);
+            self.handle_role_reloaded(kind);
         }
     }
 
     /// Handles the exit of the previous binary's process: a new one replaces it, or removes what it has left.
-    fn goes_on(&mut self, kind: Kind) {
+    fn replace_outdated(&mut self, kind: RoleKind) {
         if self.wants(kind) {
             self.role_mut(kind).start_at = Some(0);
         } else if !kind.is_on_demand {
@@ -418,34 +422,34 @@ impl Supervisor {
     }
 
     /// Schedules the restart of a crashed role.
-    fn after_death(&mut self, kind: Kind, uptime: Duration) {
+    fn handle_crash(&mut self, kind: RoleKind, uptime: Duration) {
         let at = Duration::from_nanos(self.events.now());
-        let role = &mut self.roles[kind.place()];
-        let decision = match role.hopeless {
+        let role = &mut self.roles[kind.index()];
+        let decision = match role.cannot_run {
             true => role.restarts.crashed_permanently(uptime, at),
             false => role.restarts.crashed(uptime, at),
         };
-        if role.catches_up && !decision.give_up {
+        if role.is_catching_up && !decision.give_up {
             log::error!(
                 "the {} role died while switching configurations; restarting it with the latest \
                  one and no saved state",
-                kind.word
+                kind.name
             );
             return self.clean_up(kind);
         }
-        self.start_again(kind, decision);
+        self.schedule_restart(kind, decision);
     }
 
-    fn start_again(&mut self, kind: Kind, decision: Decision) {
+    fn schedule_restart(&mut self, kind: RoleKind, decision: Decision) {
         let now = self.events.now();
-        let role = &mut self.roles[kind.place()];
+        let role = &mut self.roles[kind.index()];
         match decision {
             Decision { delay, give_up: false } => {
                 role.start_at = Some(now + delay.as_nanos() as u64);
                 if delay >= Duration::from_secs(1) {
                     log::warn!(
                         "restarting the {} role in {} s, or at the next reload",
-                        kind.word,
+                        kind.name,
                         delay.as_secs()
                     );
                 }
@@ -454,7 +458,7 @@ impl Supervisor {
                 log::error!(
                     "the {} role keeps crashing; releasing its addresses so that another node \
                      takes over",
-                    kind.word
+                    kind.name
                 );
                 self.exit = exit::FATAL;
                 self.stop_roles();
@@ -473,24 +477,25 @@ impl Supervisor {
         for role in &mut self.roles {
             role.start_at = None;
         }
-        for kind in Kind::all() {
-            if !self.role(kind).runs() && self.role(kind).died {
+        for kind in RoleKind::all() {
+            if !self.role(kind).is_running() && self.role(kind).died {
                 self.clean_up(kind);
             }
         }
-        self.stop_in_turn();
+        self.stop_next_role();
     }
 
     /// Stops the role of the virtual IPs first, and then that of the services behind them. In the
     /// other order clients would reach an address that refuses them until another node has taken
     /// over.
-    fn stop_in_turn(&mut self) {
+    fn stop_next_role(&mut self) {
         let timeout = self.settings.child_wait;
-        let mut running = self.roles.iter_mut().filter(|role| role.runs());
+        let mut running = self.roles.iter_mut().filter(|role| role.is_running());
         let Some(first) = running.next() else { return };
         // The services need not wait for the first role to exit: its `notify_fifo` reader waits for their last lines.
         // Roles that only report on the others stop last.
-        let second = running.next().filter(|role| first.withdrawn && role.kind.alone.is_some());
+        let second =
+            running.next().filter(|role| first.withdrawn && role.kind.only_option.is_some());
         for role in [Some(first), second].into_iter().flatten() {
             if role.kill_at.is_none() {
                 role.stop(timeout, &self.events);
@@ -499,41 +504,41 @@ impl Supervisor {
     }
 
     /// Stops a role that is no longer needed.
-    pub(super) fn retire(&mut self, kind: Kind) {
-        log::info!("the {} role is no longer needed; stopping it", kind.word);
+    pub(super) fn retire(&mut self, kind: RoleKind) {
+        log::info!("the {} role is no longer needed; stopping it", kind.name);
         let timeout = self.settings.child_wait;
-        let role = &mut self.roles[kind.place()];
+        let role = &mut self.roles[kind.index()];
         role.retiring = true;
         role.stop(timeout, &self.events);
     }
 
     /// Starts a role only to remove its objects from the kernel.
-    pub(super) fn clean_up(&mut self, kind: Kind) {
+    pub(super) fn clean_up(&mut self, kind: RoleKind) {
         self.start_role(kind, true);
-        let until = self.events.now() + CLEANING.as_nanos() as u64;
+        let until = self.events.now() + CLEANUP_TIMEOUT.as_nanos() as u64;
         let role = self.role_mut(kind);
         role.died = false;
-        if role.runs() {
+        if role.is_running() {
             role.cleaning = true;
             role.kill_at = Some(until);
         } else {
-            self.stopped(kind);
+            self.handle_stopped(kind);
         }
     }
 
     /// Handles a role that has stopped as planned, with all its objects removed.
-    fn stopped(&mut self, kind: Kind) {
+    fn handle_stopped(&mut self, kind: RoleKind) {
         if self.stopping {
             return;
         }
         let role = self.role_mut(kind);
-        role.rest();
-        role.taking_over = false;
+        role.reset();
+        role.is_reloading = false;
         if self.wants(kind) {
             // A reload has made the role necessary again.
             self.role_mut(kind).start_at = Some(0);
         }
-        self.reload_done_if_answered();
+        self.finish_reload_if_done();
     }
 }
 

@@ -15,7 +15,7 @@ use crate::calendar::{at_local, at_utc};
 pub(super) const RELOAD_TIME: Token = Token(7);
 
 /// The longest single wait, because the wall clock may be set meanwhile.
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 const DAY: u64 = 24 * 3600;
 
 /// `reload_time_file` and `reload_repeat`.
@@ -36,10 +36,10 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// When [`Supervisor::scheduled_reload`] is due, on the event loop's clock.
+    /// When [`Supervisor::reload_if_scheduled`] is due, on the event loop's clock.
     pub(super) fn poll_timeout(&self, now: u64) -> Option<u64> {
         let left = Duration::from_secs(self.at?).saturating_sub(sys::clock::unix_now());
-        Some(now + left.min(LONGEST_WAIT).as_nanos() as u64)
+        Some(now + left.min(MAX_WAIT).as_nanos() as u64)
     }
 }
 
@@ -47,7 +47,7 @@ impl Supervisor {
     /// Applies the settings of a new configuration, and reads the file.
     pub(super) fn watch_reload_time(&mut self) {
         let wanted = &self.settings.reload_time;
-        if self.schedule.watched.as_ref().map(|(known, _)| known) != wanted.as_ref() {
+        if self.schedule.watched.as_ref().map(|(current, _)| current) != wanted.as_ref() {
             if let Some((_, Some(watch))) = self.schedule.watched.take() {
                 let _ = self.events.deregister(&watch);
             }
@@ -70,7 +70,7 @@ impl Supervisor {
     }
 
     /// Rereads the file if it has changed.
-    pub(super) fn reload_time_changed(&mut self) {
+    pub(super) fn handle_reload_time_change(&mut self) {
         let watch = self.schedule.watched.as_mut().and_then(|(_, watch)| watch.as_mut());
         if watch.is_some_and(|watch| !watch.changed().is_empty()) {
             self.read_reload_time();
@@ -112,14 +112,14 @@ impl Supervisor {
     }
 
     /// Reloads if the scheduled time has come.
-    pub(super) fn scheduled_reload(&mut self) {
+    pub(super) fn reload_if_scheduled(&mut self) {
         if self.stopping || self.schedule.at.is_none_or(|at| sys::clock::unix_now().as_secs() < at)
         {
             return;
         }
         self.schedule.at = None;
         let Some((ReloadTime { file, repeat }, _)) = &self.schedule.watched else { return };
-        self.asked_by = Some(format!("reload_time_file {}", file.display()));
+        self.reload_requester = Some(format!("reload_time_file {}", file.display()));
         if !repeat && let Err(error) = std::fs::remove_file(file) {
             log::warn!("reload_time_file: cannot remove {}: {error}", file.display());
         }
@@ -129,9 +129,9 @@ impl Supervisor {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    const LONGEST: usize = 64;
+    const MAX_BYTES: usize = 64;
     let text = sys::fsafe::read_text(file)?;
-    let start = String::from_utf8_lossy(&text[..text.len().min(LONGEST)]);
+    let start = String::from_utf8_lossy(&text[..text.len().min(MAX_BYTES)]);
     Ok(start.lines().next().unwrap_or_default().to_owned())
 }
 
@@ -191,7 +191,7 @@ mod tests {
     const NOW: u64 = 1_798_080_011;
 
     #[test]
-    fn times_are_read_as_keepalived_wants_them() {
+    fn times_are_parsed_as_in_keepalived() {
         for (text, after) in [
             ("02:40:12Z", Some(1)),
             ("02:40:11Z", Some(DAY)),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_z_it_is_the_time_here() {
+    fn time_without_z_is_local() {
         for ahead in [1, 3600, DAY - 1] {
             let Local { year, month, day, hour, minute, second, .. } = Local::of(NOW + ahead);
             let time = format!("{hour:02}:{minute:02}:{second:02}");

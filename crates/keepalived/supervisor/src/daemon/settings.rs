@@ -10,7 +10,7 @@ use notify::resolve::{policy, user_name};
 use notify::security;
 use notify::settings::ScriptCommand;
 
-use super::kind::{ForEach, Kind};
+use super::role_table::{PerRole, RoleKind};
 use super::schedule::ReloadTime;
 use crate::options::{Only, Options};
 
@@ -18,7 +18,7 @@ use crate::options::{Only, Options};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     /// Whether each role is needed.
-    pub(crate) wanted: ForEach<bool>,
+    pub(crate) wanted: PerRole<bool>,
     /// `net_namespace`.
     pub(crate) namespace: Option<String>,
     /// `net_namespace_ipvs`: the network namespace for the balancer's IPVS.
@@ -42,7 +42,7 @@ pub(crate) struct Settings {
     /// `process_name`.
     pub(crate) name: Option<String>,
     /// `vrrp_process_name` and similar, or the defaults under `process_names`.
-    role_names: ForEach<Option<String>>,
+    role_names: PerRole<Option<String>>,
     /// `reload_file`.
     pub(crate) reload_file: Option<PathBuf>,
     /// `reload_check_config`: the file for a reload's findings.
@@ -83,9 +83,9 @@ impl Settings {
         let startup = script("startup_script", &global.startup_script, global.startup_timeout);
         let shutdown = script("shutdown_script", &global.shutdown_script, global.shutdown_timeout);
         let names = &global.process_names;
-        let own_name = |kind: Kind| {
-            let (written, default) = kind.process_name;
-            written(names).clone().or_else(|| names.distinct.then(|| default.to_owned()))
+        let own_name = |kind: RoleKind| {
+            let (configured, default) = kind.process_name;
+            configured(names).clone().or_else(|| names.distinct.then(|| default.to_owned()))
         };
         let api_group = global.api.group.clone();
         let api_group_id = api_group.as_ref().and_then(|name| group_id(name, &model.outside));
@@ -95,7 +95,7 @@ impl Settings {
         }
         let fifos = [&global.notify_fifo, &global.vrrp_notify_fifo, &global.lvs_notify_fifo];
         Self {
-            wanted: Kind::all().map(|kind| (kind.is_wanted)(model)),
+            wanted: RoleKind::all().map(|kind| (kind.is_wanted)(model)),
             namespace: global.net_namespace.as_ref().map(|n| n.text.clone()),
             ipvs_namespace: global.net_namespace_ipvs.as_ref().map(|n| n.text.clone()),
             instance: global.instance.as_ref().map(|n| n.text.clone()),
@@ -109,7 +109,7 @@ impl Settings {
             startup,
             shutdown,
             name: names.parent.clone(),
-            role_names: Kind::all().map(own_name),
+            role_names: RoleKind::all().map(own_name),
             reload_file: global.reload.file.clone(),
             check_log: global.reload.check_config.clone().filter(|p| p != Path::new("/dev/null")),
             reload_time: global.reload.time_file.clone().map(|file| {
@@ -129,8 +129,8 @@ impl Settings {
 
 impl Settings {
     /// A role's process name; `None`: the supervisor's.
-    pub(crate) fn name_of(&self, kind: Kind) -> Option<&str> {
-        self.role_names[kind.place()].as_deref()
+    pub(crate) fn name_of(&self, kind: RoleKind) -> Option<&str> {
+        self.role_names[kind.index()].as_deref()
     }
 
     /// The network namespace of the daemon: the command line's, or else the configuration's.
@@ -139,27 +139,27 @@ impl Settings {
     }
 
     /// Whether the configuration needs this role and the command line allows it.
-    pub(crate) fn wants_with(&self, options: &Options, kind: Kind) -> bool {
+    pub(crate) fn needs_role(&self, options: &Options, kind: RoleKind) -> bool {
         match options.only {
-            Some(Only::All) if kind.alone.is_some() => true,
-            Some(_) if kind.alone.is_some() && options.only != kind.alone => false,
-            _ => self.wanted[kind.place()],
+            Some(Only::All) if kind.only_option.is_some() => true,
+            Some(_) if kind.only_option.is_some() && options.only != kind.only_option => false,
+            _ => self.wanted[kind.index()],
         }
     }
 
     /// Applies new lookup results.
-    pub(crate) fn renew(&mut self, known: &Outside) {
-        self.api_group_id = self.api_group.as_ref().and_then(|name| group_id(name, known));
+    pub(crate) fn renew(&mut self, host: &Outside) {
+        self.api_group_id = self.api_group.as_ref().and_then(|name| group_id(name, host));
     }
 
     /// Whether an essential role is needed.
     pub(crate) fn wants_essential(&self) -> bool {
-        Kind::all().into_iter().any(|kind| kind.is_essential && self.wanted[kind.place()])
+        RoleKind::all().into_iter().any(|kind| kind.is_essential && self.wanted[kind.index()])
     }
 }
 
-fn group_id(name: &str, known: &Outside) -> Option<u32> {
-    known.groups.get(name).copied().flatten()
+fn group_id(name: &str, host: &Outside) -> Option<u32> {
+    host.groups.get(name).copied().flatten()
 }
 
 /// The paths of pid files and the API's socket.
@@ -169,7 +169,7 @@ pub(crate) struct Paths {
     pub(crate) pid: PathBuf,
     /// The unix socket of the API.
     pub(crate) api: PathBuf,
-    roles: ForEach<Option<PathBuf>>,
+    roles: PerRole<Option<PathBuf>>,
 }
 
 /// The pid files on the command line.
@@ -178,7 +178,7 @@ pub(crate) struct PidFiles<'a> {
     /// `-p`: the supervisor's.
     pub(crate) supervisor: Option<&'a Path>,
     /// `-r`, `-c`: the roles'.
-    pub(crate) roles: ForEach<Option<&'a Path>>,
+    pub(crate) roles: PerRole<Option<&'a Path>>,
 }
 
 impl Paths {
@@ -195,19 +195,19 @@ impl Paths {
             Some(path) => moved_for(namespace, path).unwrap_or_else(|| path.to_owned()),
             None => directory.join(format!("{name}{suffix}.pid")),
         };
-        let spaced = namespace.map(|n| format!("_{n}")).unwrap_or_default();
+        let namespaced = namespace.map(|n| format!("_{n}")).unwrap_or_default();
         let own = pid(given.supervisor, "keepalived");
         let api = match given.supervisor {
             Some(_) => own.with_extension("sock"),
-            None => format!("/run/standfast/api{suffix}{spaced}.sock").into(),
+            None => format!("/run/standfast/api{suffix}{namespaced}.sock").into(),
         };
-        let of_role = |kind: Kind| Some(pid(given.roles[kind.place()], kind.pid_name?));
-        Self { pid: own, api, roles: Kind::all().map(of_role) }
+        let of_role = |kind: RoleKind| Some(pid(given.roles[kind.index()], kind.pid_name?));
+        Self { pid: own, api, roles: RoleKind::all().map(of_role) }
     }
 
     /// A role's pid file.
-    pub(crate) fn pid_of(&self, kind: Kind) -> Option<&Path> {
-        self.roles[kind.place()].as_deref()
+    pub(crate) fn pid_of(&self, kind: RoleKind) -> Option<&Path> {
+        self.roles[kind.index()].as_deref()
     }
 }
 
@@ -229,20 +229,20 @@ mod tests {
         let paths = |s: &Settings| Paths::new(s, PidFiles::default(), None);
         assert_eq!(paths(&settings).pid, Path::new("/run/keepalived.pid"));
         let pid = |paths: &Paths, kind| {
-            let kind = Kind::called(kind).unwrap();
+            let kind = RoleKind::by_name(kind).unwrap();
             paths.pid_of(kind).unwrap().to_str().unwrap().to_owned()
         };
         assert_eq!(pid(&paths(&settings), "failover"), "/run/vrrp.pid");
         assert_eq!(pid(&paths(&settings), "balancer"), "/run/checkers.pid");
-        assert_eq!(paths(&settings).pid_of(Kind::called("console").unwrap()), None);
+        assert_eq!(paths(&settings).pid_of(RoleKind::by_name("console").unwrap()), None);
         settings.pid_dir = true;
         settings.instance = Some("blue".into());
         assert_eq!(paths(&settings).pid, Path::new("/run/keepalived/keepalived_blue.pid"));
         assert_eq!(pid(&paths(&settings), "balancer"), "/run/keepalived/checkers_blue.pid");
         // Daemons in other namespaces have files of the same names.
-        let spaced = Paths::new(&Settings::default(), PidFiles::default(), Some("red"));
-        assert_eq!(spaced.pid, Path::new("/run/keepalived/red/keepalived.pid"));
-        assert_eq!(pid(&spaced, "failover"), "/run/keepalived/red/vrrp.pid");
+        let namespaced = Paths::new(&Settings::default(), PidFiles::default(), Some("red"));
+        assert_eq!(namespaced.pid, Path::new("/run/keepalived/red/keepalived.pid"));
+        assert_eq!(pid(&namespaced, "failover"), "/run/keepalived/red/vrrp.pid");
         // So do pid files from the command line, if they are in that directory.
         for (given, namespace, path) in [
             ("/run/keepalived/k.pid", Some("red"), "/run/keepalived/red/k.pid"),
@@ -252,7 +252,7 @@ mod tests {
             ("/run/keepalived/k.pid", None, "/run/keepalived/k.pid"),
         ] {
             let given = Some(Path::new(given));
-            let given = PidFiles { supervisor: given, roles: Kind::all().map(|_| given) };
+            let given = PidFiles { supervisor: given, roles: RoleKind::all().map(|_| given) };
             let paths = Paths::new(&settings, given, namespace);
             assert_eq!(paths.pid, Path::new(path));
             assert_eq!(pid(&paths, "failover"), path);

@@ -35,7 +35,7 @@ impl Sockets {
                 None => Listener::bind(address).map(Arc::new),
             };
             let socket = socket.and_then(|socket| {
-                socket.admit(group)?;
+                socket.restrict_access(group)?;
                 Ok(socket)
             });
             let socket = socket.inspect_err(|error| log::error!("{address}: {error}"));
@@ -63,10 +63,10 @@ impl Sockets {
     /// The role does not read, or has ended.
     pub(super) fn pass(&self, to: &Channel) -> io::Result<()> {
         let all: Vec<_> = self.0.iter().collect();
-        for some in all.chunks(MAX_DESCRIPTORS) {
-            let addresses = some.iter().map(|(address, _)| (*address).clone()).collect();
+        for batch in all.chunks(MAX_DESCRIPTORS) {
+            let addresses = batch.iter().map(|(address, _)| (*address).clone()).collect();
             let message = serde_json::to_vec(&ToRole::Listen { addresses })?;
-            let descriptors: Vec<_> = some.iter().map(|(_, socket)| socket.as_fd()).collect();
+            let descriptors: Vec<_> = batch.iter().map(|(_, socket)| socket.as_fd()).collect();
             to.send(&message, &descriptors)?;
         }
         Ok(())
@@ -89,7 +89,7 @@ struct File {
 }
 
 impl File {
-    fn is_there(&self) -> bool {
+    fn exists(&self) -> bool {
         identity(&self.path).is_ok_and(|now| now == self.id)
     }
 }
@@ -134,12 +134,12 @@ impl Listener {
     fn is_reachable(&self, address: &Address) -> bool {
         match address {
             Address::Interface(name) => sys::tun::is_held(self.as_fd(), name),
-            Address::Tcp(_) | Address::Unix(_) => self.file.as_ref().is_none_or(File::is_there),
+            Address::Tcp(_) | Address::Unix(_) => self.file.as_ref().is_none_or(File::exists),
         }
     }
 
     /// Lets only root and the members of a group connect to a unix socket.
-    fn admit(&self, group: Option<u32>) -> io::Result<()> {
+    fn restrict_access(&self, group: Option<u32>) -> io::Result<()> {
         let Some(File { path, .. }) = &self.file else { return Ok(()) };
         // Check first, which needs no descriptor: running out of descriptors must not lose the socket.
         let found = fs::symlink_metadata(path)?;
@@ -170,7 +170,7 @@ impl AsFd for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Some(file) = self.file.as_ref().filter(|file| file.is_there()) {
+        if let Some(file) = self.file.as_ref().filter(|file| file.exists()) {
             // Failure is harmless: the next start replaces it.
             let _ = fs::remove_file(&file.path);
         }
@@ -205,13 +205,13 @@ mod tests {
         let of_port = |it: &TcpListener| it.local_addr().unwrap().port() == port;
         let Some(socket) = sockets.into_iter().find(of_port) else { return false };
         socket.accept().unwrap().0.write_all(b"hello").unwrap();
-        let mut heard = String::new();
-        client.read_to_string(&mut heard).unwrap();
-        heard == "hello"
+        let mut received = String::new();
+        client.read_to_string(&mut received).unwrap();
+        received == "hello"
     }
 
     #[test]
-    fn an_address_may_come_later() {
+    fn absent_address_can_be_bound() {
         let address = Address::Tcp(([198, 51, 100, 77], 0).into());
         assert_eq!(Sockets::default().changed_to(&[address], None).len(), 1);
     }
@@ -222,8 +222,8 @@ mod tests {
         let addresses: Vec<Address> =
             (1..=10).map(|host| Address::Tcp(([127, 0, 0, host], 0).into())).collect();
         let first = Sockets::default().changed_to(&addresses[..9], None);
-        let port = |sockets: &Sockets, place: usize| {
-            tcp(&*sockets.0[&addresses[place]]).local_addr().unwrap().port()
+        let port = |sockets: &Sockets, index: usize| {
+            tcp(&*sockets.0[&addresses[index]]).local_addr().unwrap().port()
         };
         let (ours, theirs) = Channel::pair().unwrap();
         first.pass(&ours).unwrap();
@@ -238,8 +238,8 @@ mod tests {
         drop(first);
         second.pass(&ours).unwrap();
         let reload = serde_json::to_vec(&ToRole::Reload { generation: 2 }).unwrap();
-        let share = sys::memfd::sealed("test", b"").unwrap();
-        ours.send(&reload, &[share.as_fd()]).unwrap();
+        let configuration = sys::memfd::sealed("test", b"").unwrap();
+        ours.send(&reload, &[configuration.as_fd()]).unwrap();
         assert!(matches!(frame.next_command(), Some(RoleCommand::Reload { generation: 2, .. })));
         let addresses_now: Vec<_> = frame.sockets.iter().map(|(address, _)| address).collect();
         assert_eq!(addresses_now, [&addresses[0], &addresses[9]]);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_somebody_else_has_is_left_out() {
+    fn port_in_use_is_left_out() {
         let other = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = Address::Tcp(other.local_addr().unwrap());
         let free = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unix_socket_replaces_a_dead_one_and_goes_with_its_owner() {
+    fn unix_socket_replaces_a_stale_one_and_is_removed_on_drop() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("sub/api.sock");
         let wanted = [Address::Unix(path.clone())];

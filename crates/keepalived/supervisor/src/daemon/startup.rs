@@ -15,8 +15,8 @@ use super::SIGNALS;
 
 const SCRIPT_END: Token = Token(4);
 /// Timeout and interval for waiting until a daemon has stopped. The timeout is the unit's `TimeoutStopSec`.
-const STOPPING: Duration = Duration::from_secs(65);
-const LOOK: Duration = Duration::from_millis(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(65);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The signal received while waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub(super) fn await_stopping_daemon(pid_file: &Path) {
             pid_file.display()
         );
     }
-    let begun = Instant::now();
-    while sys::pidfile::is_ending(pid_file) && begun.elapsed() < STOPPING {
-        std::thread::sleep(LOOK);
+    let started_at = Instant::now();
+    while sys::pidfile::is_ending(pid_file) && started_at.elapsed() < STOP_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -63,16 +63,16 @@ pub(super) fn run(
         drop(running);
         outcome
     })?;
-    let heard = wait(SCRIPT_END, None, ignore_interrupt, events, signals)?;
-    if heard == PendingSignal::Stop {
-        return Ok(heard);
+    let pending = wait(SCRIPT_END, None, ignore_interrupt, events, signals)?;
+    if pending == PendingSignal::Stop {
+        return Ok(pending);
     }
     events.deregister(&ended)?;
     match thread.join() {
-        Ok(outcome) => tell(&outcome),
+        Ok(outcome) => log_outcome(&outcome),
         Err(_) => log::error!("startup_script: its thread failed"),
     }
-    Ok(heard)
+    Ok(pending)
 }
 
 /// Waits for an event of `token`, a deadline, or a stop signal. Signals are read only if the event loop reports them.
@@ -83,7 +83,7 @@ pub(super) fn wait(
     events: &mut EventLoop,
     signals: &mut Signals,
 ) -> io::Result<PendingSignal> {
-    let mut heard = PendingSignal::Nothing;
+    let mut pending = PendingSignal::Nothing;
     let mut ready = Vec::new();
     loop {
         events.wait(until, &mut ready)?;
@@ -93,18 +93,18 @@ pub(super) fn wait(
             match received.signal {
                 Signal::Interrupt if ignore_interrupt => {}
                 Signal::Terminate | Signal::Interrupt => return Ok(PendingSignal::Stop),
-                Signal::Reload => heard = PendingSignal::Reload,
+                Signal::Reload => pending = PendingSignal::Reload,
                 _ => {}
             }
         }
         let is_over = until.is_some_and(|until| events.now() >= until);
         if is_over || ready.contains(&token) {
-            return Ok(heard);
+            return Ok(pending);
         }
     }
 }
 
-fn tell(outcome: &Outcome) {
+fn log_outcome(outcome: &Outcome) {
     if outcome.is_success() {
         log::info!("startup_script done");
     } else {

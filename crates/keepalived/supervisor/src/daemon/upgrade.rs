@@ -28,45 +28,45 @@ use sys::event_loop::{EventLoop, Token};
 use sys::process::Child;
 use sys::script::CHECK_ENDS_WITHIN;
 
-use super::kind::Kind;
-use super::orders::Requester;
 use super::reload::missing;
+use super::requests::Requester;
 use super::role_child::Process;
-use super::{ORIGINAL, Supervisor, queries};
+use super::role_table::RoleKind;
+use super::{KEEPALIVED, Supervisor, queries};
 use crate::options::{Action, parse};
 use crate::reading::{self, Read, Text};
 
 /// The maximum size of the accepted errors in the handover message. JSON may need six bytes for each byte.
-const ERROR_BYTES: usize = 100_000;
+const MAX_ERROR_BYTES: usize = 100_000;
 
 /// Time for the client to receive its response, because the upgrade kills the console process that sends it.
-const ANSWERING: Duration = Duration::from_millis(100);
+const RESPONSE_DELAY: Duration = Duration::from_millis(100);
 
 /// Timeout and interval for waiting until a role that is not taken over has exited.
-const ENDING: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Event loop token: the upgrade check has exited.
-const TRIED: Token = Token(6);
+const UPGRADE_CHECK: Token = Token(6);
 
 /// The stage of an upgrade. A reload waits until the upgrade has ended.
 pub(super) enum Upgrading {
     /// The installed binary is checking whether it can run. A client waits for the result.
-    Asked { check: UpgradeCheck, asker: Requester },
+    Checking { check: UpgradeCheck, requester: Requester },
     /// The check has passed. The check scripts of these roles have received SIGTERM, and may need time to remove a
     /// lock. Killing their role would send them another SIGTERM, which interrupts that.
-    EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Requester },
+    EndingChecks { roles: Vec<RoleKind>, until: u64, program: PathBuf, requester: Requester },
     /// The client has received its response, and the installed binary takes over at this time.
-    Decided { at: u64, program: PathBuf },
+    Approved { at: u64, program: PathBuf },
 }
 
 impl Upgrading {
-    /// When [`Supervisor::go_on_with_upgrade`] is due without an event.
+    /// When [`Supervisor::advance_upgrade`] is due without an event.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         match self {
-            Self::Asked { check, .. } => check.poll_timeout(),
+            Self::Checking { check, .. } => check.poll_timeout(),
             Self::EndingChecks { until, .. } => Some(*until),
-            Self::Decided { at, .. } => Some(*at),
+            Self::Approved { at, .. } => Some(*at),
         }
     }
 }
@@ -89,14 +89,14 @@ pub(super) struct Predecessor {
     pub(super) config_id: Option<String>,
     /// Errors that a rollback may bring back.
     pub(super) accepted_errors: Vec<String>,
-    roles: Vec<Left>,
+    roles: Vec<InheritedRole>,
     /// The pid and pidfd of each helper process. These exit by themselves.
     abandoned: Vec<(u32, RawFd)>,
 }
 
 /// A role of the previous binary.
 #[derive(Debug, Serialize, Deserialize)]
-struct Left {
+struct InheritedRole {
     role: String,
     /// The descriptor of the state store.
     store: RawFd,
@@ -131,114 +131,125 @@ impl Predecessor {
 
     /// Stops the roles one after the other, because this binary cannot run. A service manager would kill roles that
     /// outlive the supervisor, and their addresses would stay. This needs no new descriptor.
-    pub(super) fn end_roles(&self) {
-        for (pid, process, channel) in self.roles.iter().filter_map(|left| left.process) {
+    pub(super) fn stop_roles(&self) {
+        for (pid, process, channel) in self.roles.iter().filter_map(|inherited| inherited.process) {
             let Ok(child) = upgrade::inherit_process(pid, process) else { continue };
             // A role stops when its channel is closed.
             drop(sys::inherited::take(channel));
-            let begun = Instant::now();
-            while !child.has_ended() && begun.elapsed() < ENDING {
-                std::thread::sleep(LOOK);
+            let started = Instant::now();
+            while !child.has_ended() && started.elapsed() < EXIT_TIMEOUT {
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
     }
 
     /// A role's state store and process; `None`: the previous binary did not have this role.
-    fn role(&self, kind: Kind, events: &EventLoop) -> io::Result<Option<(File, Option<Process>)>> {
-        let Some(left) = self.roles.iter().find(|left| left.role == kind.word) else {
+    fn role(
+        &self,
+        kind: RoleKind,
+        events: &EventLoop,
+    ) -> io::Result<Option<(File, Option<Process>)>> {
+        let Some(inherited) = self.roles.iter().find(|inherited| inherited.role == kind.name)
+        else {
             return Ok(None);
         };
-        let process = left.process.map(|process| Process::inherited(kind, process, events));
-        Ok(Some((sys::inherited::take(left.store)?.into(), process.transpose()?)))
+        let process = inherited.process.map(|process| Process::inherited(kind, process, events));
+        Ok(Some((sys::inherited::take(inherited.store)?.into(), process.transpose()?)))
     }
 }
 
 impl Supervisor {
     /// Takes over a role from the previous binary.
-    pub(super) fn take_over(&mut self, predecessor: &Predecessor, kind: Kind) {
+    pub(super) fn take_over(&mut self, predecessor: &Predecessor, kind: RoleKind) {
         let now = self.events.now();
         match predecessor.role(kind, &self.events) {
             Ok(Some((store, process))) => self.role_mut(kind).take_over(store, process, now),
             Ok(None) => {}
             Err(error) => log::error!(
                 "cannot take over the {} role, restarting it without its state: {error}",
-                kind.word
+                kind.name
             ),
         }
     }
 
     /// Asks the installed binary whether it can take over.
-    pub(super) fn upgrade(&mut self, asker: Requester) {
-        let begun = self.can_be_replaced().and_then(|read| {
+    pub(super) fn start_upgrade(&mut self, requester: Requester) {
+        let started = self.check_upgradable().and_then(|read| {
             let mut missing = missing(&read.model);
-            missing.extend(self.known.missed().cloned());
-            UpgradeCheck::start(ORIGINAL, &self.directory, &missing, &self.events, TRIED)
+            missing.extend(self.lookups.missing_in_use().cloned());
+            UpgradeCheck::start(KEEPALIVED, &self.directory, &missing, &self.events, UPGRADE_CHECK)
         });
-        match begun {
-            Ok(check) => self.upgrading = Some(Upgrading::Asked { check, asker }),
-            Err(reason) => self.answer_upgrade(asker, Some(reason)),
+        match started {
+            Ok(check) => self.upgrading = Some(Upgrading::Checking { check, requester }),
+            Err(reason) => self.respond_to_upgrade(requester, Some(reason)),
         }
     }
 
-    fn answer_upgrade(&self, asker: Requester, refused: Option<String>) {
+    fn respond_to_upgrade(&self, requester: Requester, refused: Option<String>) {
         if let Some(reason) = &refused {
             log::error!("upgrade refused: {reason}");
         }
-        self.answer(asker, &Upgrade { version: env!("CARGO_PKG_VERSION").to_owned(), refused });
+        self.respond(
+            requester,
+            &Upgrade { version: env!("CARGO_PKG_VERSION").to_owned(), refused },
+        );
     }
 
     /// Asks the roles that run checks to end their scripts.
-    fn end_checks(&mut self, program: PathBuf, asker: Requester, now: u64) {
+    fn end_checks(&mut self, program: PathBuf, requester: Requester, now: u64) {
         let mut roles = Vec::new();
-        for role in self.roles.iter().filter(|role| role.kind.alone.is_some() && role.runs()) {
-            role.tell(&ToRole::EndChecks);
+        for role in
+            self.roles.iter().filter(|role| role.kind.only_option.is_some() && role.is_running())
+        {
+            role.send(&ToRole::EndChecks);
             roles.push(role.kind);
         }
         let until = if roles.is_empty() { now } else { now + CHECK_ENDS_WITHIN.as_nanos() as u64 };
-        self.upgrading = Some(Upgrading::EndingChecks { roles, until, program, asker });
+        self.upgrading = Some(Upgrading::EndingChecks { roles, until, program, requester });
     }
 
     /// Handles a role's report that all its check scripts have ended.
-    pub(super) fn checks_ended(&mut self, kind: Kind) {
+    pub(super) fn handle_checks_ended(&mut self, kind: RoleKind) {
         if let Some(Upgrading::EndingChecks { roles, .. }) = &mut self.upgrading {
             roles.retain(|it| *it != kind);
         }
     }
 
     /// Takes the next step of an upgrade, if it is due. The last one does not return.
-    pub(super) fn go_on_with_upgrade(&mut self, now: u64) {
+    pub(super) fn advance_upgrade(&mut self, now: u64) {
         match self.upgrading.take() {
-            Some(Upgrading::Asked { mut check, asker }) => {
+            Some(Upgrading::Checking { mut check, requester }) => {
                 let Some(verdict) = check.poll_result(&self.events) else {
-                    self.upgrading = Some(Upgrading::Asked { check, asker });
+                    self.upgrading = Some(Upgrading::Checking { check, requester });
                     return;
                 };
                 match verdict {
-                    Ok(program) => return self.end_checks(program, asker, now),
-                    Err(reason) => self.answer_upgrade(asker, Some(reason)),
+                    Ok(program) => return self.end_checks(program, requester, now),
+                    Err(reason) => self.respond_to_upgrade(requester, Some(reason)),
                 }
             }
-            Some(Upgrading::EndingChecks { roles, until, program, asker })
+            Some(Upgrading::EndingChecks { roles, until, program, requester })
                 if roles.is_empty() || until <= now =>
             {
                 // The daemon's state or the files may have changed during the check.
-                let verdict = self.can_be_replaced().and_then(|_| match program.metadata() {
+                let verdict = self.check_upgradable().and_then(|_| match program.metadata() {
                     Ok(_) => Ok(program),
                     Err(error) => Err(format!("{}: {error}", program.display())),
                 });
-                self.answer_upgrade(asker, verdict.as_ref().err().cloned());
+                self.respond_to_upgrade(requester, verdict.as_ref().err().cloned());
                 if let Ok(program) = verdict {
-                    self.roles.iter().for_each(|role| role.tell(&ToRole::Replaced));
-                    let at = now + ANSWERING.as_nanos() as u64;
-                    self.upgrading = Some(Upgrading::Decided { at, program });
+                    self.roles.iter().for_each(|role| role.send(&ToRole::Replaced));
+                    let at = now + RESPONSE_DELAY.as_nanos() as u64;
+                    self.upgrading = Some(Upgrading::Approved { at, program });
                     return;
                 }
             }
-            Some(Upgrading::Decided { at, program }) if at <= now => {
+            Some(Upgrading::Approved { at, program }) if at <= now => {
                 // If a reload was requested meanwhile, the files may have changed.
-                let obstacle = if self.reload_again { self.can_be_replaced().err() } else { None };
+                let obstacle =
+                    if self.is_reload_due { self.check_upgradable().err() } else { None };
                 if !self.stopping {
-                    let reason = obstacle.unwrap_or_else(|| self.become_program(&program));
+                    let reason = obstacle.unwrap_or_else(|| self.exec_upgrade(&program));
                     self.failed_upgrades += 1;
                     log::error!(
                         "{}: {reason}; the current version keeps running",
@@ -252,13 +263,13 @@ impl Supervisor {
             }
         }
         // Run the reload that has waited for the upgrade.
-        if std::mem::take(&mut self.reload_again) {
+        if std::mem::take(&mut self.is_reload_due) {
             self.reload();
         }
     }
 
     /// The configuration that the installed binary would run, or why an upgrade is impossible now.
-    fn can_be_replaced(&self) -> Result<Read, String> {
+    fn check_upgradable(&self) -> Result<Read, String> {
         let is_late = self.roles.iter().any(|role| role.applied.is_some());
         if self.stopping || self.reloading.is_some() || is_late {
             return Err("the daemon is stopping or reloading; try again".to_owned());
@@ -268,7 +279,7 @@ impl Supervisor {
         }
         // The installed binary checks the files but will run the active text, so the two must be equal.
         let read = sys::panics::contained(|| reading::read(&self.options.config, &self.options))??;
-        if !self.orders.has_text_of(&read.sources) {
+        if !self.reload_state.has_text_of(&read.sources) {
             return Err("the configuration has changed since the last reload; run \
                         `standfast reload` first"
                 .to_owned());
@@ -277,11 +288,14 @@ impl Supervisor {
     }
 
     /// Executes the installed binary. Returns only on failure, with the reason.
-    fn become_program(&mut self, program: &Path) -> String {
+    fn exec_upgrade(&mut self, program: &Path) -> String {
         log::info!("Upgrading to {}", program.display());
-        self.interrupt();
-        let configuration =
-            upgrade::seal("standfast-configuration", Format::Handover, &self.orders.running());
+        self.cancel_query();
+        let configuration = upgrade::seal(
+            "standfast-configuration",
+            Format::Handover,
+            &self.reload_state.running(),
+        );
         let configuration = match configuration {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -290,18 +304,18 @@ impl Supervisor {
         let roles = self
             .roles
             .iter()
-            .map(|role| Left {
-                role: role.kind.word.to_owned(),
+            .map(|role| InheritedRole {
+                role: role.kind.name.to_owned(),
                 store: handover.keep(&role.store),
                 process: role.process.as_ref().map(|it| it.child.hand_over(&mut handover)),
             })
             .collect();
         let abandoned =
-            self.known.abandoned().iter().map(|it| (it.id(), handover.keep(it))).collect();
+            self.lookups.abandoned().iter().map(|it| (it.id(), handover.keep(it))).collect();
         let mut bytes = 0;
         let accepted_errors = self.accepted_errors.iter().take_while(|error| {
             bytes += error.len();
-            bytes <= ERROR_BYTES
+            bytes <= MAX_ERROR_BYTES
         });
         let predecessor = Predecessor {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -328,7 +342,7 @@ pub fn can_run(args: &[String]) -> Result<(), String> {
     let args = args.strip_prefix(&["run".to_owned()]).unwrap_or(args);
     let refusal = match parse(args) {
         Ok(Action::Run(options)) => match reading::read(&options.config, &options) {
-            Ok(read) => read.refusal().or_else(|| misses_more(&read.model)),
+            Ok(read) => read.refusal().or_else(|| newly_missing(&read.model)),
             Err(error) => Some(error),
         },
         Ok(_) => None,
@@ -339,7 +353,7 @@ pub fn can_run(args: &[String]) -> Result<(), String> {
 
 /// The first thing that this binary would lack on the machine and the running one does not. The running binary may
 /// track less of the same text, or have the last good value of a key or check.
-fn misses_more(model: &Model) -> Option<String> {
+fn newly_missing(model: &Model) -> Option<String> {
     let before = upgrade::already_missing();
     missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {
         let mut unusable = queries::unusable(model).into_iter();
@@ -363,10 +377,13 @@ mod tests {
     #[test]
     fn format_1_is_read() {
         let message = fixture("failover-upgrade/predecessor.json");
-        let left: Predecessor = serde_json::from_str(&message).unwrap();
-        assert_eq!((left.generation, left.configuration, left.roles.len()), (2, 8, 5));
-        assert_eq!((left.roles[0].store, left.roles[0].process), (9, Some((40, 26, 20))));
-        assert_eq!(json!(left), serde_json::from_str::<Value>(&message).unwrap());
+        let inherited: Predecessor = serde_json::from_str(&message).unwrap();
+        assert_eq!(
+            (inherited.generation, inherited.configuration, inherited.roles.len()),
+            (2, 8, 5)
+        );
+        assert_eq!((inherited.roles[0].store, inherited.roles[0].process), (9, Some((40, 26, 20))));
+        assert_eq!(json!(inherited), serde_json::from_str::<Value>(&message).unwrap());
 
         let configuration = fixture("failover-upgrade/configuration.json");
         let text: Text = serde_json::from_str(&configuration).unwrap();

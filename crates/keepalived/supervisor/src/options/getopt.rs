@@ -104,8 +104,8 @@ fn long_option(specs: &'static [Spec], name: &str) -> Result<&'static Spec, Usag
     if let Some(exact) = specs.iter().find(|s| s.long == name) {
         return Ok(exact);
     }
-    let fits: Vec<_> = specs.iter().filter(|s| s.long.starts_with(name)).collect();
-    match fits.as_slice() {
+    let matching: Vec<_> = specs.iter().filter(|s| s.long.starts_with(name)).collect();
+    match matching.as_slice() {
         [one] => Ok(one),
         [] => Err(UsageError::Unknown(format!("--{name}"))),
         many => {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn short_options_bundle_and_take_what_is_attached_or_next() {
+    fn short_options_bundle_and_take_attached_or_separate_arguments() {
         assert_eq!(words("-nlf a.conf"), "dont-fork log-console use-file=a.conf");
         assert_eq!(words("-fa.conf -nl"), "use-file=a.conf dont-fork log-console");
         assert_eq!(words("-t -f x"), "config-test use-file=x");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_too_much_is_said() {
+    fn missing_and_unexpected_arguments_are_reported() {
         assert_eq!(run("-f"), Err(UsageError::Missing("-f".into())));
         assert_eq!(run("--use-file"), Err(UsageError::Missing("--use-file".into())));
         assert_eq!(run("--dont-fork=1"), Err(UsageError::Unwanted("dont-fork")));

@@ -9,7 +9,7 @@ use control::supervisor::ToRole;
 use sys::channel::Channel;
 
 /// Interval of attempts while the channel is full.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The latest state of each session that has not been sent to a process yet.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct PendingStates(BTreeMap<String, bool>);
 
 impl PendingStates {
     /// Sends a state, or keeps it for [`Self::flush`].
-    pub(super) fn tell(&mut self, name: &str, up: bool, channel: &Channel) {
+    pub(super) fn send(&mut self, name: &str, up: bool, channel: &Channel) {
         self.0.insert(name.to_owned(), up);
         self.flush(channel);
     }
@@ -36,7 +36,7 @@ impl PendingStates {
 
     /// When [`Self::flush`] is due.
     pub(super) fn poll_timeout(&self, now: u64) -> Option<u64> {
-        (!self.0.is_empty()).then_some(now + AGAIN.as_nanos() as u64)
+        (!self.0.is_empty()).then_some(now + RETRY_INTERVAL.as_nanos() as u64)
     }
 }
 
@@ -47,20 +47,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_that_stood_still_learns_the_last_state() {
+    fn stalled_role_receives_the_last_state() {
         let (ours, theirs) = Channel::pair().unwrap();
-        let mut untold = PendingStates::default();
+        let mut pending = PendingStates::default();
         for _ in 0..10_000 {
-            untold.tell("path", false, &ours);
+            pending.send("path", false, &ours);
         }
-        untold.tell("path", true, &ours);
-        assert!(untold.poll_timeout(0).is_some());
+        pending.send("path", true, &ours);
+        assert!(pending.poll_timeout(0).is_some());
         let mut last: Option<ToRole> = None;
         while let Incoming::Message { bytes, .. } = theirs.receive().unwrap() {
             last = serde_json::from_slice(&bytes).ok();
-            untold.flush(&ours);
+            pending.flush(&ours);
         }
         assert!(matches!(last, Some(ToRole::Session { up: true, .. })));
-        assert_eq!(untold.poll_timeout(0), None);
+        assert_eq!(pending.poll_timeout(0), None);
     }
 }

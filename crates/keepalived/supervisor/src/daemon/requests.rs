@@ -21,27 +21,27 @@ use keepalived_conf::diagnostic::Keepalived;
 use serde::Serialize;
 
 use super::Supervisor;
-use super::kind::Kind;
+use super::role_table::RoleKind;
 use crate::reading::{self, PackedText, Read, Text, files};
 
 /// Texts up to this length in bytes are always compared.
-const COMPARED: usize = 1 << 20;
+const MAX_COMPARED_BYTES: usize = 1 << 20;
 
 /// A role's request that awaits a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Requester {
-    role: Kind,
+    role: RoleKind,
     /// The id that the role has given the request.
     id: u64,
 }
 
 /// The text of the active configuration, and the requesters and result of the current reload.
 #[derive(Default)]
-pub(super) struct Orders {
+pub(super) struct ReloadState {
     /// Requesters that wait for the next reload.
     waiting: Vec<Requester>,
     /// Requesters that wait for the end of the current reload.
-    served: Vec<Requester>,
+    current: Vec<Requester>,
     /// The text of the active configuration.
     running: PackedText,
     /// A copy of the text for `standfast apply`, which restores it if the files were edited in place.
@@ -52,12 +52,12 @@ pub(super) struct Orders {
     /// The text of this reload has become the active one.
     is_accepted: bool,
     /// Why this reload was refused or is incomplete.
-    pub(super) trouble: Option<String>,
+    pub(super) failure: Option<String>,
     /// Warnings about old values that this reload keeps in use.
     pub(super) warnings: Vec<String>,
 }
 
-impl Orders {
+impl ReloadState {
     pub(super) fn new(read: &Read) -> Self {
         let running = PackedText::of(read);
         Self { published: running.publish(), running, ..Self::default() }
@@ -74,17 +74,17 @@ impl Orders {
     }
 
     /// Starts a reload for the waiting requesters.
-    pub(super) fn begin(&mut self) {
-        self.served.append(&mut self.waiting);
+    pub(super) fn start(&mut self) {
+        self.current.append(&mut self.waiting);
         self.difference = Difference::default();
         self.is_accepted = false;
-        self.trouble = None;
+        self.failure = None;
         self.warnings.clear();
     }
 
     /// Compares a new text with the active one. A very long text is compared only if a requester waits for the result.
     pub(super) fn compare(&mut self, sources: &SourceMap) {
-        if !self.served.is_empty() || self.running.length <= COMPARED {
+        if !self.current.is_empty() || self.running.length <= MAX_COMPARED_BYTES {
             self.difference = self.difference_to(sources);
         }
     }
@@ -99,32 +99,32 @@ impl Orders {
     }
 
     /// Sets the text of the active configuration.
-    pub(super) fn runs(&mut self, read: &Read) {
+    pub(super) fn set_running(&mut self, read: &Read) {
         self.running = PackedText::of(read);
         self.published = self.running.publish();
         self.is_accepted = true;
     }
 
     /// Ends the reload. Returns its requesters and their response.
-    pub(super) fn end(&mut self, generation: u64) -> (Vec<Requester>, Verdict) {
+    pub(super) fn finish(&mut self, generation: u64) -> (Vec<Requester>, Verdict) {
         let Difference { text, changes } = std::mem::take(&mut self.difference);
         let verdict = Verdict {
             difference: text,
             changes,
             error: self.error.take(),
-            incomplete: self.is_accepted && self.trouble.is_some(),
-            refused: self.trouble.take(),
+            incomplete: self.is_accepted && self.failure.is_some(),
+            refused: self.failure.take(),
             warnings: std::mem::take(&mut self.warnings),
             settings: Vec::new(),
             generation,
         };
-        (std::mem::take(&mut self.served), verdict)
+        (std::mem::take(&mut self.current), verdict)
     }
 
     /// Drops the requests of a role that has exited.
-    pub(super) fn forget(&mut self, role: Kind) {
-        self.waiting.retain(|asker| asker.role != role);
-        self.served.retain(|asker| asker.role != role);
+    pub(super) fn remove_requesters(&mut self, role: RoleKind) {
+        self.waiting.retain(|requester| requester.role != role);
+        self.current.retain(|requester| requester.role != role);
     }
 }
 
@@ -155,47 +155,47 @@ fn connect_proxy(number: usize) -> Option<OwnedFd> {
 
 impl Supervisor {
     /// Handles a role's request.
-    pub(super) fn hear_question(&mut self, role: Kind, id: u64, question: SupervisorRequest) {
-        if !(role.may_ask)(&question) {
+    pub(super) fn handle_request(&mut self, role: RoleKind, id: u64, request: SupervisorRequest) {
+        if !(role.may_request)(&request) {
             log::warn!(
-                "the {} role sent a request that it is not allowed to make: {question:?}",
-                role.word
+                "the {} role sent a request that it is not allowed to make: {request:?}",
+                role.name
             );
             return;
         }
-        let asker = Requester { role, id };
-        match question {
-            SupervisorRequest::Role { name } => self.connect(asker, &name),
+        let requester = Requester { role, id };
+        match request {
+            SupervisorRequest::Role { name } => self.connect(requester, &name),
             SupervisorRequest::Proxy { number } => {
                 let stream = connect_proxy(number);
-                self.hand_over(asker, stream.as_ref().map(AsFd::as_fd));
+                self.send_response(requester, stream.as_ref().map(AsFd::as_fd));
             }
             SupervisorRequest::OverrideStore => {
                 let stream = self.open_override_store();
                 let stream =
                     stream.inspect_err(|error| log::warn!("cannot open the overrides: {error}"));
-                self.hand_over(asker, stream.ok().flatten().as_ref().map(AsFd::as_fd));
+                self.send_response(requester, stream.ok().flatten().as_ref().map(AsFd::as_fd));
             }
             SupervisorRequest::SnmpMaster => {
                 let socket = self.settings.snmp_master.as_deref();
                 let stream = socket.and_then(|path| sys::channel::connect(path).ok());
-                self.hand_over(asker, stream.as_ref().map(AsFd::as_fd));
+                self.send_response(requester, stream.as_ref().map(AsFd::as_fd));
             }
             SupervisorRequest::Files => {
                 let stream = self.compare_files();
                 let stream =
                     stream.inspect_err(|error| log::warn!("cannot compare files: {error}"));
-                self.hand_over(asker, stream.ok().flatten().as_ref().map(AsFd::as_fd));
+                self.send_response(requester, stream.ok().flatten().as_ref().map(AsFd::as_fd));
             }
-            SupervisorRequest::Daemon => self.answer(asker, &self.state()),
+            SupervisorRequest::Daemon => self.respond(requester, &self.state()),
             SupervisorRequest::Configuration => {
-                let mut files = self.orders.running().files;
+                let mut files = self.reload_state.running().files;
                 let password_digests = (self.planner.password_digests)(&files);
                 files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
-                self.answer(
-                    asker,
+                self.respond(
+                    requester,
                     &Configuration {
                         generation,
                         text,
@@ -209,82 +209,82 @@ impl Supervisor {
             SupervisorRequest::Reload { .. } if self.stopping => {
                 let refused = Some("the daemon is stopping".to_owned());
                 let generation = self.generation;
-                self.answer(asker, &Verdict { refused, generation, ..Verdict::default() });
+                self.respond(requester, &Verdict { refused, generation, ..Verdict::default() });
             }
-            SupervisorRequest::Reload { dry_run: true, .. } => self.answer_dry_run(asker),
+            SupervisorRequest::Reload { dry_run: true, .. } => self.dry_run_reload(requester),
             SupervisorRequest::Reload { dry_run: false, by } => {
-                self.orders.waiting.push(asker);
-                self.asked_by = Some(by);
+                self.reload_state.waiting.push(requester);
+                self.reload_requester = Some(by);
                 self.reload();
             }
-            SupervisorRequest::Upgrade => self.upgrade(asker),
+            SupervisorRequest::Upgrade => self.start_upgrade(requester),
             SupervisorRequest::Detail { detail } => {
                 self.options.detail = detail;
                 sys::logging::set_detail(detail);
                 for role in &self.roles {
-                    role.tell(&ToRole::Detail { detail });
+                    role.send(&ToRole::Detail { detail });
                 }
-                self.answer(asker, &self.state());
+                self.respond(requester, &self.state());
             }
         }
     }
 
     /// Connects the requester to a role, if that is running.
-    fn connect(&mut self, asker: Requester, name: &str) {
+    fn connect(&mut self, requester: Requester, name: &str) {
         if name == PROXY {
             let reader = self.read_journals();
             let reader =
                 reader.inspect_err(|error| log::warn!("cannot read the journals: {error}"));
-            return self.hand_over(asker, reader.ok().flatten().as_ref().map(AsFd::as_fd));
+            return self.send_response(requester, reader.ok().flatten().as_ref().map(AsFd::as_fd));
         }
-        let role = Kind::called(name).map(|kind| self.role(kind));
+        let role = RoleKind::by_name(name).map(|kind| self.role(kind));
         let process = role.filter(|role| !role.cleaning).and_then(|role| role.process.as_ref());
         let connected = process.map(|process| -> io::Result<_> {
             let (ours, theirs) = UnixStream::pair()?;
-            process.hand(&ToRole::Client, theirs.as_fd())?;
+            process.send_with_descriptor(&ToRole::Client, theirs.as_fd())?;
             Ok(ours)
         });
         match connected {
-            Some(Ok(stream)) => self.hand_over(asker, Some(stream.as_fd())),
+            Some(Ok(stream)) => self.send_response(requester, Some(stream.as_fd())),
             Some(Err(error)) => {
                 log::warn!("cannot connect a client to the {name} role: {error}");
-                self.hand_over(asker, None);
+                self.send_response(requester, None);
             }
-            None => self.hand_over(asker, None),
+            None => self.send_response(requester, None),
         }
     }
 
     /// Responds to a request with a value.
-    pub(super) fn answer(&self, asker: Requester, value: &impl Serialize) {
+    pub(super) fn respond(&self, requester: Requester, value: &impl Serialize) {
         let written = sys::memfd::sealed_by("standfast-answer", |to| {
             serde_json::to_writer(to, value).map_err(io::Error::from)
         });
         match written {
-            Ok(file) => self.hand_over(asker, Some(file.as_fd())),
+            Ok(file) => self.send_response(requester, Some(file.as_fd())),
             Err(error) => {
-                log::warn!("cannot write a response for the {} role: {error}", asker.role.word);
+                log::warn!("cannot write a response for the {} role: {error}", requester.role.name);
             }
         }
     }
 
-    fn hand_over(&self, asker: Requester, descriptor: Option<std::os::fd::BorrowedFd<'_>>) {
-        let Some(process) = &self.role(asker.role).process else { return };
-        let what = ToRole::Answer { id: asker.id };
+    fn send_response(&self, requester: Requester, descriptor: Option<std::os::fd::BorrowedFd<'_>>) {
+        let Some(process) = &self.role(requester.role).process else { return };
+        let message = ToRole::Answer { id: requester.id };
         let sent = match descriptor {
-            Some(descriptor) => process.hand(&what, descriptor),
-            None => process.tell(&what),
+            Some(descriptor) => process.send_with_descriptor(&message, descriptor),
+            None => process.send(&message),
         };
         if let Err(error) = sent {
-            log::debug!("cannot send a message to the {} role: {error}", asker.role.word);
+            log::debug!("cannot send a message to the {} role: {error}", requester.role.name);
         }
     }
 
     /// The state of the daemon.
     fn state(&self) -> Daemon {
-        let roles = Kind::all().into_iter().filter(|kind| self.wants(*kind)).map(|kind| {
+        let roles = RoleKind::all().into_iter().filter(|kind| self.wants(*kind)).map(|kind| {
             let role = self.role(kind);
             Role {
-                name: kind.word.to_owned(),
+                name: kind.name.to_owned(),
                 state: match &role.process {
                     Some(_) if role.ready => RoleState::Running,
                     Some(_) => RoleState::Starting,
@@ -307,27 +307,27 @@ impl Supervisor {
     }
 
     /// Runs a dry run and responds with its verdict.
-    fn answer_dry_run(&mut self, asker: Requester) {
+    fn dry_run_reload(&mut self, requester: Requester) {
         let mut verdict = Verdict { generation: self.generation, ..Verdict::default() };
         match sys::panics::contained(|| self.dry_run_on_text(&mut verdict)) {
             Err(error) | Ok(Err(error)) => verdict.refused = Some(error),
-            Ok(Ok(read)) => return self.dry_run_on_machine(&read.model, asker, verdict),
+            Ok(Ok(read)) => return self.dry_run_on_machine(&read.model, requester, verdict),
         }
         sys::memory::give_back();
-        self.answer(asker, &verdict);
+        self.respond(requester, &verdict);
     }
 
     /// The new configuration, or why its text would be refused. Stores the differences in `verdict`.
     fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<Read, String> {
         let read = reading::read(&self.options.config, &self.options)?;
-        let Difference { text, changes } = self.orders.difference_to(&read.sources);
+        let Difference { text, changes } = self.reload_state.difference_to(&read.sources);
         (verdict.difference, verdict.changes) = (text, changes);
-        if let Some(reason) = self.objection(&read) {
-            verdict.error = self.error_in_full(&read);
+        if let Some(reason) = self.refusal_reason(&read) {
+            verdict.error = self.unredacted_error(&read);
             return Err(reason);
         }
         if !verdict.difference.is_empty()
-            && let Some(running) = reading::read_again(self.orders.running(), &self.options)
+            && let Some(running) = reading::read_again(self.reload_state.running(), &self.options)
         {
             verdict.settings = (self.planner.changed_settings)(&running.model, &read.model);
         }
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn root_gets_the_lines_and_others_get_file_line_and_keyword() {
+    fn text_has_the_lines_and_changes_have_only_file_line_and_keyword() {
         let before = ["a\nb", "c\n auth_pass geheim\n$A=x\n"];
         let found = between(&before, &["a\nb\n", "c\n auth_pass secret\ntoken\n", "priority 1"]);
         for line in ["- auth_pass ******", "+ auth_pass ******", "-$A=x", "+token"] {
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_difference_is_cut() {
+    fn long_difference_is_truncated() {
         for added in [MOST_LINES - 2, MOST_LINES - 1, 2 * MOST_LINES] {
             let found = between(&[""], &[&"a\n".repeat(added)]);
             assert_eq!(found.text.matches("+a\n").count(), MOST_LINES - 2);

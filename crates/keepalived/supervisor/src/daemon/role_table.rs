@@ -17,9 +17,9 @@ use super::settings::Paths;
 use crate::options::{Only, Options};
 
 /// The properties of a role.
-pub(crate) struct Descriptor {
+pub(crate) struct RoleSpec {
     /// The name in messages, in the hidden command and in the role's socket path.
-    pub(crate) word: &'static str,
+    pub(crate) name: &'static str,
     /// The syslog identifier. It is Keepalived's, so that existing filters match.
     pub(crate) ident: &'static str,
     /// Keepalived's name of this child process in the log.
@@ -37,26 +37,26 @@ pub(crate) struct Descriptor {
     pub(crate) waits_for_predecessor: bool,
     /// Whether the saved state is valid only with its own configuration, which names the objects in the kernel. After a
     /// crash, such a role resumes with that configuration and then reloads.
-    pub(crate) needs_its_configuration: bool,
+    pub(crate) resumes_with_own_configuration: bool,
     /// Whether the role starts when a client connects, and may exit when it has no clients. Such a role keeps nothing
     /// in the kernel and does not delay readiness. In a group of nodes it always runs.
     pub(crate) is_on_demand: bool,
     /// The command-line option that selects only this role; `None`: the role runs with any such option.
-    pub(crate) alone: Option<Only>,
+    pub(crate) only_option: Option<Only>,
     /// Whether a configuration needs this role.
     pub(crate) is_wanted: fn(&Model) -> bool,
     /// Writes the role's part of a configuration. Only the role reads it.
-    pub(crate) share: fn(&Model, &mut dyn Write) -> io::Result<()>,
+    pub(crate) write_config: fn(&Model, &mut dyn Write) -> io::Result<()>,
     /// Updates the role's part of a configuration with new lookup results.
-    pub(crate) renew_share: fn(&[u8], &Outside, &mut dyn Write) -> io::Result<()>,
+    pub(crate) update_config: fn(&[u8], &Outside, &mut dyn Write) -> io::Result<()>,
     /// The addresses that the supervisor listens on for the role. Ports below 1024 need privileges, and the sockets
     /// stay open while the role restarts.
-    pub(crate) listens: fn(&Model, &Paths) -> Vec<Address>,
+    pub(crate) listen_addresses: fn(&Model, &Paths) -> Vec<Address>,
     /// Whether the role may make this request. If a role is compromised, so is its access to other roles.
-    pub(crate) may_ask: fn(&SupervisorRequest) -> bool,
+    pub(crate) may_request: fn(&SupervisorRequest) -> bool,
     /// Removes from the kernel what a dead process has left and other nodes need, if no cleanup process can do so. The
     /// arguments are the configuration and the state store of the dead process.
-    pub(crate) take_away: fn(&File, &File, Keep) -> Result<(), String>,
+    pub(crate) remove_leftovers: fn(&File, &File, Keep) -> Result<(), String>,
 }
 
 /// What stays in the kernel when a role ends.
@@ -70,9 +70,9 @@ pub(crate) struct Keep {
 
 /// All roles, in the order of starting, messages and stopping: addresses are more urgent than IPVS
 /// tables.
-static ROLES: [Descriptor; 5] = [
-    Descriptor {
-        word: "failover",
+static ROLES: [RoleSpec; 5] = [
+    RoleSpec {
+        name: "failover",
         ident: "Keepalived_vrrp",
         child_name: "VRRP",
         pid_name: Some("vrrp"),
@@ -80,9 +80,9 @@ static ROLES: [Descriptor; 5] = [
         process_name: (|names| &names.vrrp, "keepalived_vrrp"),
         is_essential: true,
         waits_for_predecessor: true,
-        needs_its_configuration: true,
+        resumes_with_own_configuration: true,
         is_on_demand: false,
-        alone: Some(Only::Vrrp),
+        only_option: Some(Only::Vrrp),
         is_wanted: |model| {
             !model.vrrp.is_empty()
                 || !model.announcements.is_empty()
@@ -91,20 +91,20 @@ static ROLES: [Descriptor; 5] = [
                 || !model.static_rules.is_empty()
                 || !model.bfd_instances.is_empty()
         },
-        share: |model, to| passing::encode(model, Share::Failover, to),
-        renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Failover, to),
-        listens: |model, _| {
+        write_config: |model, to| passing::encode(model, Share::Failover, to),
+        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Failover, to),
+        listen_addresses: |model, _| {
             let interfaces: &[&str] =
                 if model.announcements.is_empty() { &[] } else { &[SERVICE, ANNOUNCED] };
             interfaces.iter().map(|name| Address::Interface((*name).to_owned())).collect()
         },
-        may_ask: |_| false,
-        take_away: |configuration, store, keep| {
+        may_request: |_| false,
+        remove_leftovers: |configuration, store, keep| {
             failover::take_away(configuration, store, keep.addresses)
         },
     },
-    Descriptor {
-        word: "balancer",
+    RoleSpec {
+        name: "balancer",
         ident: "Keepalived_healthcheckers",
         child_name: "Healthcheck",
         pid_name: Some("checkers"),
@@ -112,9 +112,9 @@ static ROLES: [Descriptor; 5] = [
         process_name: (|names| &names.checker, "keepalived_lvs"),
         is_essential: false,
         waits_for_predecessor: true,
-        needs_its_configuration: false,
+        resumes_with_own_configuration: false,
         is_on_demand: false,
-        alone: Some(Only::Checks),
+        only_option: Some(Only::Checks),
         is_wanted: |model| {
             // A sync daemon for an instance belongs to the failover role.
             let sync = &model.global.vrrp.lvs_sync_daemon;
@@ -123,16 +123,16 @@ static ROLES: [Descriptor; 5] = [
                 || !model.virtual_servers.is_empty()
                 || sync.as_ref().is_some_and(|sync| sync.instance.is_none())
         },
-        share: |model, to| passing::encode(model, Share::Balancer, to),
-        renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Balancer, to),
-        listens: |_, _| Vec::new(),
-        may_ask: |_| false,
-        take_away: |configuration, store, keep| {
+        write_config: |model, to| passing::encode(model, Share::Balancer, to),
+        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Balancer, to),
+        listen_addresses: |_, _| Vec::new(),
+        may_request: |_| false,
+        remove_leftovers: |configuration, store, keep| {
             ipvs::take_away(configuration, store, keep.services)
         },
     },
-    Descriptor {
-        word: "console",
+    RoleSpec {
+        name: "console",
         ident: "Standfast_console",
         child_name: "API",
         pid_name: None,
@@ -140,21 +140,21 @@ static ROLES: [Descriptor; 5] = [
         process_name: (|_| &None, "standfast_api"),
         is_essential: false,
         waits_for_predecessor: false,
-        needs_its_configuration: false,
+        resumes_with_own_configuration: false,
         is_on_demand: true,
-        alone: None,
+        only_option: None,
         is_wanted: |_| true,
-        share: |model, to| ApiSettings::of(model).write(to),
-        renew_share: |bytes, known, to| ApiSettings::read(bytes)?.with(known).write(to),
-        listens: |model, paths| {
+        write_config: |model, to| ApiSettings::of(model).write(to),
+        update_config: |bytes, host, to| ApiSettings::read(bytes)?.with(host).write(to),
+        listen_addresses: |model, paths| {
             let ports = model.global.api.listen.iter().map(|at| Address::Tcp(*at));
             ports.chain([Address::Unix(paths.api.clone())]).collect()
         },
-        may_ask: |_| true,
-        take_away: |_, _, _| Ok(()),
+        may_request: |_| true,
+        remove_leftovers: |_, _, _| Ok(()),
     },
-    Descriptor {
-        word: "snmp",
+    RoleSpec {
+        name: "snmp",
         ident: "Standfast_snmp",
         child_name: "SNMP",
         pid_name: None,
@@ -162,25 +162,25 @@ static ROLES: [Descriptor; 5] = [
         process_name: (|_| &None, "standfast_snmp"),
         is_essential: false,
         waits_for_predecessor: false,
-        needs_its_configuration: false,
+        resumes_with_own_configuration: false,
         is_on_demand: false,
-        alone: None,
+        only_option: None,
         is_wanted: |model| model.global.snmp.is_wanted(),
-        share: |model, to| passing::encode(model, Share::Shown, to),
-        renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Shown, to),
-        listens: |_, _| Vec::new(),
-        may_ask: |question| {
+        write_config: |model, to| passing::encode(model, Share::Shown, to),
+        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Shown, to),
+        listen_addresses: |_, _| Vec::new(),
+        may_request: |request| {
             matches!(
-                question,
+                request,
                 SupervisorRequest::Role { .. }
                     | SupervisorRequest::SnmpMaster
                     | SupervisorRequest::OverrideStore
             )
         },
-        take_away: |_, _, _| Ok(()),
+        remove_leftovers: |_, _, _| Ok(()),
     },
-    Descriptor {
-        word: "dbus",
+    RoleSpec {
+        name: "dbus",
         ident: "Standfast_dbus",
         child_name: "D-Bus",
         pid_name: None,
@@ -188,80 +188,80 @@ static ROLES: [Descriptor; 5] = [
         process_name: (|_| &None, "standfast_dbus"),
         is_essential: false,
         waits_for_predecessor: false,
-        needs_its_configuration: false,
+        resumes_with_own_configuration: false,
         is_on_demand: false,
-        alone: None,
+        only_option: None,
         // As Keepalived, which serves D-Bus from its VRRP process.
         is_wanted: |model| model.global.dbus.enabled && (ROLES[0].is_wanted)(model),
-        share: |model, to| Ok(serde_json::to_writer(to, &model.global.dbus)?),
-        renew_share: |bytes, _, to| to.write_all(bytes),
-        listens: |_, _| Vec::new(),
-        may_ask: |question| {
+        write_config: |model, to| Ok(serde_json::to_writer(to, &model.global.dbus)?),
+        update_config: |bytes, _, to| to.write_all(bytes),
+        listen_addresses: |_, _| Vec::new(),
+        may_request: |request| {
             matches!(
-                question,
+                request,
                 SupervisorRequest::Role { .. } | SupervisorRequest::Reload { dry_run: false, .. }
             )
         },
-        take_away: |_, _, _| Ok(()),
+        remove_leftovers: |_, _, _| Ok(()),
     },
 ];
 
 /// A role: its index in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kind(usize);
+pub(crate) struct RoleKind(usize);
 
 /// A value for each role, by index.
-pub(crate) type ForEach<T> = [T; ROLES.len()];
+pub(crate) type PerRole<T> = [T; ROLES.len()];
 
-/// The first event loop token of the roles; each role has one for every [`Sign`].
+/// The first event loop token of the roles; each role has one for every [`RoleEvent`].
 const FIRST_TOKEN: u64 = 16;
 
 /// An event of a role's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sign {
+pub(super) enum RoleEvent {
     Message,
-    End,
+    Exit,
     /// A client connects to a role that has no process yet.
     Client,
 }
 
-impl Sign {
-    const ALL: [Self; 3] = [Self::Message, Self::End, Self::Client];
+impl RoleEvent {
+    const ALL: [Self; 3] = [Self::Message, Self::Exit, Self::Client];
 }
 
-impl Kind {
+impl RoleKind {
     /// All roles, in the order of the table.
-    pub(crate) fn all() -> ForEach<Self> {
+    pub(crate) fn all() -> PerRole<Self> {
         std::array::from_fn(Self)
     }
 
     /// The role with this name.
-    pub(crate) fn called(word: &str) -> Option<Self> {
-        Self::all().into_iter().find(|kind| kind.word == word)
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
+        Self::all().into_iter().find(|kind| kind.name == name)
     }
 
-    /// The role's index in a [`ForEach`].
-    pub(crate) fn place(self) -> usize {
+    /// The role's index in a [`PerRole`].
+    pub(crate) fn index(self) -> usize {
         self.0
     }
 
     /// The event loop token for an event of this role.
-    pub(super) fn token(self, sign: Sign) -> Token {
-        Token(FIRST_TOKEN + (Sign::ALL.len() * self.0) as u64 + sign as u64)
+    pub(super) fn token(self, event: RoleEvent) -> Token {
+        Token(FIRST_TOKEN + (RoleEvent::ALL.len() * self.0) as u64 + event as u64)
     }
 
     /// The role and event of a token.
-    pub(super) fn told_by(token: Token) -> Option<(Self, Sign)> {
+    pub(super) fn from_token(token: Token) -> Option<(Self, RoleEvent)> {
         let all = Self::all().into_iter();
-        all.flat_map(|kind| Sign::ALL.map(|sign| (kind, sign)))
-            .find(|(kind, sign)| kind.token(*sign) == token)
+        all.flat_map(|kind| RoleEvent::ALL.map(|event| (kind, event)))
+            .find(|(kind, event)| kind.token(*event) == token)
     }
 }
 
-impl Deref for Kind {
-    type Target = Descriptor;
+impl Deref for RoleKind {
+    type Target = RoleSpec;
 
-    fn deref(&self) -> &Descriptor {
+    fn deref(&self) -> &RoleSpec {
         &ROLES[self.0]
     }
 }
@@ -271,14 +271,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_and_words_lead_back_to_their_role() {
-        for kind in Kind::all() {
-            assert_eq!(Kind::called(kind.word), Some(kind));
-            for sign in Sign::ALL {
-                assert_eq!(Kind::told_by(kind.token(sign)), Some((kind, sign)));
+    fn tokens_and_names_map_back_to_their_role() {
+        for kind in RoleKind::all() {
+            assert_eq!(RoleKind::by_name(kind.name), Some(kind));
+            for event in RoleEvent::ALL {
+                assert_eq!(RoleKind::from_token(kind.token(event)), Some((kind, event)));
             }
         }
-        assert_eq!(Kind::called("nobody"), None);
-        assert_eq!(Kind::told_by(Token(1)), None);
+        assert_eq!(RoleKind::by_name("unknown"), None);
+        assert_eq!(RoleKind::from_token(Token(1)), None);
     }
 }
