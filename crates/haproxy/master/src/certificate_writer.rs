@@ -30,7 +30,6 @@ use sys::signals::{Signal, Signals};
 
 use super::journal::ProxyJournal;
 use super::messages::send;
-use super::start;
 use crate::options::Options;
 
 /// The hidden argument after `role` that starts a certificate writer.
@@ -321,7 +320,7 @@ pub fn run() -> u8 {
                 Incoming::Empty => {}
             }
         };
-        let mut old_processes: Vec<_> = start::old_processes(&options).collect();
+        let mut old_processes: Vec<_> = options.old_processes().collect();
         let mut journal = has_journal.then(|| ProxyJournal::start(&options, false));
         loop {
             let mut requests = Vec::new();

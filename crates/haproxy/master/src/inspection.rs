@@ -21,7 +21,7 @@ use sorting::Arrange as _;
 
 use super::messages::MAX_BYTES;
 use super::record::Record;
-use super::{start, worker_handle};
+use super::{loading, worker_handle};
 use crate::options::{Action, Options, parse};
 
 const PREFIX: &str = "master-";
@@ -184,7 +184,7 @@ impl Invocation {
         std::env::set_current_dir(&self.directory)
             .map_err(|error| format!("{}: {error}", self.directory.display()))?;
         let options = Options { directory: Some(self.directory.clone()), ..self.options.clone() };
-        let mut loaded = start::load(&options, environment, 0);
+        let mut loaded = loading::load(&options, environment, 0);
         let (verdict, pid) = (loaded.verdict(), std::process::id());
         let lines = if shows_values { loaded.lines(pid) } else { loaded.public_lines(pid) };
         match loaded.config.take() {

@@ -6,7 +6,7 @@
 //!  worker events ── certificate writer's channel ──► master ──► proxy.journal
 //! ```
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use control::daemon::ConfigurationFile;
 use control::difference::Difference;
@@ -215,12 +215,6 @@ pub(super) fn encode_event(event: &Event, lost: u64) -> String {
     serde_json::to_string(&(event, lost)).unwrap_or_default()
 }
 
-/// Whether a file that was read is a configuration file, and not a key, map or error page.
-pub fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
-    let is_part = haproxy_cfg::is_read_from_folder(file);
-    config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -234,22 +228,6 @@ mod tests {
         assert_eq!(name("/etc/haproxy/haproxy.cfg"), "proxy.journal");
         assert_eq!(name("/etc/haproxy/web.cfg"), "proxy_web.journal");
         assert_eq!(name("/etc/haproxy"), "proxy.journal");
-    }
-
-    #[test]
-    fn keys_and_maps_are_not_configuration_files() {
-        let config_paths = ["/etc/haproxy/haproxy.cfg".into(), "/etc/haproxy/conf.d".into()];
-        let is_compared = |file: &str| is_configuration(Path::new(file), &config_paths);
-        assert!(
-            is_compared("/etc/haproxy/haproxy.cfg") && is_compared("/etc/haproxy/conf.d/web.cfg")
-        );
-        assert!(
-            !is_compared("/etc/haproxy/site.pem")
-                && !is_compared("/etc/haproxy/conf.d/certs/a.pem")
-        );
-        for name in ["site.pem", "tokens.map", ".hidden.cfg"] {
-            assert!(!is_compared(&format!("/etc/haproxy/conf.d/{name}")), "{name}");
-        }
     }
 
     #[test]

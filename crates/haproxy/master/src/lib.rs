@@ -6,27 +6,33 @@
 //!                    drops privileges and serves. A reload is sent to the same worker in the same way.
 //! ```
 //!
-//! | task | module |
+//! A module imports only the modules above it in this table.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | output of `-v`, `-vv` and the usage | `help` |
-//! | messages on standard error in HAProxy's format | `stderr` |
-//! | reading, binding, limits, user, group, chroot | `start` |
-//! | binding to virtual IPs that are not present yet | `virtual_ips` |
-//! | `-x`: taking over sockets from a running process | `socket_transfer` |
-//! | serving: signals, soft stop, reloads | `serve` |
-//! | noticing addresses that have left the machine | `lost_addresses` |
-//! | per-proxy log messages on signals | `signal_logs` |
-//! | the socket that `track_proxy` connects to | `tracking_socket` |
-//! | the stored overrides of `standfast server` | `overrides` |
-//! | the master: restarts, reloads, worker replacement, upgrades | `master`, `worker_handle` |
-//! | whether a reload fits into the memory limit | `memory_trial` |
-//! | the master's socket for `standfast apply` | `inspection` |
-//! | the master CLI (`-S`) | `master_cli` |
-//! | `program` sections | `programs` |
-//! | the worker's startup, and its irreversible restrictions | `worker`, `confinement` |
-//! | messages from master to worker | `messages`, `record` |
-//! | writing issued certificates, and other privileged requests | `certificate_writer` |
-//! | the journal | `journal` |
+//! | `options` | HAProxy's command line |
+//! | `help` | the output of `-v`, `-vv` and the usage |
+//! | `stderr` | messages on standard error in HAProxy's format |
+//! | `pid_file` | the pid file |
+//! | `programs` | `program` sections |
+//! | `virtual_ips` | binding to virtual IPs that are not present yet |
+//! | `confinement` | limits, user, group and chroot, which a worker cannot undo |
+//! | `record` | everything that was read for a configuration |
+//! | `loading` | loading a configuration from its files or from a record |
+//! | `memory_trial` | whether a reload fits into the memory limit |
+//! | `journal` | the proxy's journal |
+//! | `messages` | messages from master to worker |
+//! | `overrides` | the stored overrides of `standfast server` |
+//! | `tracking_socket` | the socket that `track_proxy` connects to |
+//! | `certificate_writer` | writing issued certificates, and other privileged requests |
+//! | `old_processes` | pausing and stopping the processes of `-sf` and `-st` |
+//! | `serve` | the serving process: signals, soft stop, reloads, addresses that have left the machine |
+//! | `worker` | the worker's startup |
+//! | `worker_handle` | the master's handle to a worker |
+//! | `inspection` | the master's socket for `standfast apply` |
+//! | `master_cli` | the master CLI (`-S`) |
+//! | `master` | the master: restarts, reloads, worker replacement, upgrades |
+//! | `start` | the start: reading, binding, taking over sockets (`-x`) |
 #![forbid(unsafe_code)]
 
 mod certificate_writer;
@@ -34,18 +40,18 @@ mod confinement;
 mod help;
 mod inspection;
 mod journal;
-mod lost_addresses;
+mod loading;
 mod master;
 mod master_cli;
 mod memory_trial;
 mod messages;
+mod old_processes;
 pub mod options;
 mod overrides;
+mod pid_file;
 mod programs;
 mod record;
 mod serve;
-mod signal_logs;
-mod socket_transfer;
 mod start;
 mod stderr;
 mod tracking_socket;
@@ -58,8 +64,8 @@ use std::mem::ManuallyDrop;
 pub use certificate_writer::{CERTIFICATE_WRITER_WORD, run as certificate_writer};
 use haproxy_cfg::{System, Verdict};
 pub use inspection::{Invocation, RunningMaster};
-pub use journal::is_configuration;
 pub use memory_trial::{MEMORY_TRIAL_WORD, run as memory_trial};
+pub use options::is_configuration;
 pub use virtual_ips::{KeepalivedFile, VirtualIps};
 pub use worker::{WORKER_WORD, run as worker};
 
@@ -98,7 +104,7 @@ pub fn can_run(args: &[String]) -> Result<(), String> {
     }
     let loaded = read_and_report(&options)?;
     // Reject the file even if the old worker could keep serving: the master would use it for every later worker.
-    let limit_error = || start::max_connections(&options, &loaded.config).err();
+    let limit_error = || confinement::max_connections(&options, &loaded.config).err();
     match confinement::Confinement::of(&loaded.config).start_error().or_else(limit_error) {
         Some(error) => Err(format!("cannot start a new worker: {error}")),
         None if loaded.verdict == Verdict::Valid => Ok(()),
@@ -110,15 +116,15 @@ pub fn can_run(args: &[String]) -> Result<(), String> {
 ///
 /// # Errors
 /// The first error in the configuration.
-fn read_and_report(options: &Options) -> Result<ManuallyDrop<start::LoadedConfig>, String> {
+fn read_and_report(options: &Options) -> Result<ManuallyDrop<loading::LoadedConfig>, String> {
     process::name::hide();
     stderr::init(options.quiet && !options.verbose, false);
     stderr::wait_for_reader();
-    if !start::enter_directory(options) {
+    if !loading::enter_directory(options) {
         return Err("cannot change to the -C directory".to_owned());
     }
     // The process exits anyway: do not free memory piece by piece.
-    start::read_config(options, &System).map(ManuallyDrop::new)
+    loading::read_config(options, &System).map(ManuallyDrop::new)
 }
 
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
@@ -126,7 +132,7 @@ fn check(options: &Options) -> u8 {
     // `systemctl reload` and `docker exec` run this in the cgroup of the serving proxy.
     sys::memory_limits::give_way();
     let Ok(loaded) = read_and_report(options) else { return 1 };
-    start::list_libraries(options);
+    loading::list_libraries(options);
     let warnings = if loaded.has_warnings { "Warnings were found.\n" } else { "" };
     let result = match loaded.verdict {
         Verdict::NoListener => {
@@ -134,7 +140,7 @@ fn check(options: &Options) -> u8 {
         }
         _ => "Configuration file is valid\n",
     };
-    if !start::is_quiet(options, &loaded.config) {
+    if !loading::is_quiet(options, &loaded.config) {
         let _ = process::output::print(&format!("{warnings}{result}"));
     }
     loaded.verdict.exit_code()
@@ -144,10 +150,10 @@ fn check(options: &Options) -> u8 {
 fn dump(options: &Options, with_numbers: bool) -> u8 {
     stderr::init(false, false);
     stderr::wait_for_reader();
-    if !start::enter_directory(options) {
+    if !loading::enter_directory(options) {
         return 1;
     }
-    let load_options = start::load_options(options);
+    let load_options = loading::load_options(options);
     match haproxy_cfg::preprocess(&options.files, &load_options, &System, with_numbers) {
         Ok(text) => process::output::print(&text),
         Err(loaded) => {

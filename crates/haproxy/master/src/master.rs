@@ -34,14 +34,15 @@ use super::journal::ProxyJournal;
 use super::master_cli::{self, SharedCliState};
 use super::memory_trial::Trial;
 use super::messages::{self, Generation};
+use super::old_processes::{self, PausedProcesses};
 use super::overrides;
 use super::programs::{self, Programs};
 use super::record::{Record, Recorder, Refreshed};
 use super::serve::{self, DRAINING, HANGING, REFUSED, SERVING, STOPPING, TOO_LARGE};
-use super::start::{self, PausedProcesses};
 use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
 use super::worker_handle::{EXIT, HangTimer, REQUEST, Worker};
+use super::{loading, pid_file};
 use crate::options::Options;
 
 const SIGNALS: Token = Token(1);
@@ -83,7 +84,7 @@ impl MasterSettings {
 }
 
 /// A configuration, the record of what was read for it, and its sockets.
-type Prepared = (start::LoadedConfig, Record, Listeners);
+type Prepared = (loading::LoadedConfig, Record, Listeners);
 
 /// The stage of a reload that executes the installed binary.
 enum Upgrading {
@@ -739,18 +740,18 @@ impl Master {
             self.tracking_socket = None;
         }
         if !self.has_served {
-            match self.stopping.is_none().then(|| start::write_pid(&self.options)).transpose() {
+            match self.stopping.is_none().then(|| pid_file::write_pid(&self.options)).transpose() {
                 // During an upgrade the file already has this pid, or that of the process that stopped this one.
                 Err(error) if !self.old_workers.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
             self.has_served = true;
-            start::stop_old_processes(&self.options, None);
+            old_processes::stop_old_processes(&self.options, None);
             for old_worker in &self.old_workers {
                 self.stop_old_worker(old_worker);
             }
         } else if self.stopping.is_none() {
-            start::restore_missing_pid(&self.options);
+            pid_file::restore_missing_pid(&self.options);
             self.stop_overdue();
         }
         self.complete_replacement();
@@ -1352,7 +1353,7 @@ fn prepare(
     recorder: Recorder<impl Environment>,
     bound: &Listeners,
 ) -> Result<Prepared, String> {
-    let loaded = sys::panics::contained(|| start::read_config(options, &recorder))
+    let loaded = sys::panics::contained(|| loading::read_config(options, &recorder))
         .unwrap_or_else(Err)
         .map_err(|error| format!("Loading failure! {error}"))?;
     // A file without listeners is more likely truncated than intended.

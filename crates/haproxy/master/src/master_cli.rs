@@ -26,8 +26,6 @@ use sys::channel::Channel;
 use super::programs::ProgramEntry;
 use super::stderr;
 
-/// Message with one end of a socket pair: a client of the worker's runtime API.
-pub(super) const CLIENT: &[u8] = b"a";
 /// The maximum number of concurrent clients. Further ones wait.
 const MAX_CLIENTS: usize = 16;
 /// Timeout for clients and the worker.

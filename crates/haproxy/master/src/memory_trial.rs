@@ -23,7 +23,7 @@ use sys::signals::Signal;
 use sys::{heap, memory_limits};
 
 use super::record::{Record, Recorder, Refreshed};
-use super::{programs, start};
+use super::{loading, programs};
 use crate::options::Options;
 
 /// The hidden argument of a trial, `role memory-trial BYTES`.
@@ -147,7 +147,7 @@ fn measure(room: u64) -> io::Result<()> {
 fn load(options: &Options, environment: impl Environment) -> io::Result<(u64, Record)> {
     let (before, _) = memory_limits::address_space()?;
     let recorder = Recorder::new(environment);
-    let config = start::load(options, &recorder, 0).config;
+    let config = loading::load(options, &recorder, 0).config;
     let tasks = config.map_or(0, proxy_admin::run::build_without_serving);
     let (_, peak) = memory_limits::address_space()?;
     Ok((peak - before + tasks, recorder.into_record()))

@@ -27,7 +27,6 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 
 use super::confinement::Confinement;
-use super::master_cli::CLIENT;
 use super::record::Record;
 use crate::options::Options;
 
@@ -36,6 +35,8 @@ pub(super) const MAX_BYTES: u64 = 1 << 30;
 /// Timeout for the other side to read a message.
 const SEND_TIMEOUT: u64 = 10_000_000_000;
 
+/// The message that carries one end of a socket pair: a client of the worker's runtime API.
+pub(super) const CLIENT: &[u8] = b"a";
 /// The message that carries a new tracking socket.
 pub(super) const TRACKING_SOCKET: &[u8] = b"w";
 /// The message that carries a file with the stored overrides.

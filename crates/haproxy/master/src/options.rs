@@ -1,8 +1,9 @@
 //! HAProxy's command line: options with a single dash, each with its own arguments.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sys::signals::Signal;
 
 /// The requested action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +116,18 @@ impl Options {
     pub(crate) fn memory_bytes(&self) -> Option<u64> {
         self.memory.map(|megabytes| megabytes.saturating_mul(1 << 20))
     }
+
+    /// The processes of `-sf` and `-st`, each with the signal that stops it.
+    pub(crate) fn old_processes(&self) -> impl Iterator<Item = (u32, Signal)> {
+        let finish = self.finish.iter().map(|pid| (*pid, Signal::DumpData));
+        finish.chain(self.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
+    }
+}
+
+/// Whether a file that was read is a configuration file, and not a key, map or error page.
+pub fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
+    let is_part = haproxy_cfg::is_read_from_folder(file);
+    config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
 }
 
 /// Parses the command line, without the program's name.
@@ -279,6 +292,22 @@ mod tests {
         );
         assert_eq!(read("-vv"), Ok(Action::Version(VersionFormat::Build)));
         assert_eq!(read("-vqb"), Ok(Action::Version(VersionFormat::Branch)));
+    }
+
+    #[test]
+    fn keys_and_maps_are_not_configuration_files() {
+        let config_paths = ["/etc/haproxy/haproxy.cfg".into(), "/etc/haproxy/conf.d".into()];
+        let is_compared = |file: &str| is_configuration(Path::new(file), &config_paths);
+        assert!(
+            is_compared("/etc/haproxy/haproxy.cfg") && is_compared("/etc/haproxy/conf.d/web.cfg")
+        );
+        assert!(
+            !is_compared("/etc/haproxy/site.pem")
+                && !is_compared("/etc/haproxy/conf.d/certs/a.pem")
+        );
+        for name in ["site.pem", "tokens.map", ".hidden.cfg"] {
+            assert!(!is_compared(&format!("/etc/haproxy/conf.d/{name}")), "{name}");
+        }
     }
 
     #[test]

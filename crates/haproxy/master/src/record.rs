@@ -11,7 +11,7 @@ use findings::files::ReadError;
 use haproxy_cfg::{Environment, PassphraseCommand, System};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::journal::is_configuration;
+use crate::options::is_configuration;
 
 /// The result of every lookup that the parser made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

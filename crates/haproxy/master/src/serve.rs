@@ -1,5 +1,8 @@
 //! Runs the serving process: signals, graceful stop, and configurations from the master.
 
+mod lost_addresses;
+mod signal_logs;
+
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
@@ -16,11 +19,11 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{ReceivedSignal, Signal, Signals};
 
+use self::lost_addresses::AddressWatch;
 use super::certificate_writer::{STATES, WriterClient};
-use super::lost_addresses::AddressWatch;
 use super::messages::{Generation, Inbox, MasterMessage, send};
 use super::tracking_socket::TrackingSocket;
-use super::{certificate_writer, journal, overrides, signal_logs, start, stderr};
+use super::{certificate_writer, confinement, journal, loading, overrides, stderr};
 use crate::options::Options;
 
 const SIGNALS: Token = Token(1);
@@ -132,7 +135,7 @@ impl ServingProcess {
         config.global.threads = Some(config.global.wanted_threads());
         let memory_limits =
             Some(Arc::new(sys::memory_limits::Limits::read(options.memory_bytes())));
-        let maxconn = start::confine(options, &config)?;
+        let maxconn = confinement::confine(options, &config)?;
         let running = run::Options {
             maxconn,
             memory: options.memory,
@@ -513,12 +516,12 @@ impl ServingProcess {
         probe_threads(SPARE_THREADS).map_err(|error| {
             format!("the worker cannot start more threads (see TasksMax=, pids.max): {error}")
         })?;
-        let config = start::load_from_record(&generation.options, &generation.record)?;
+        let config = loading::load_from_record(&generation.options, &generation.record)?;
         if config.needs_net_admin
             && !self.proxy.generation().config.needs_net_admin
-            && !start::may_administer_network()
+            && !confinement::may_administer_network()
         {
-            return Err(format!("{}; restart the proxy", start::NO_PRIVILEGE));
+            return Err(format!("{}; restart the proxy", confinement::NO_PRIVILEGE));
         }
         proxy_admin::listen::keep_namespaces(&config)?;
         let limits = |config: &haproxy_cfg::model::Config| {
@@ -527,7 +530,7 @@ impl ServingProcess {
         };
         let maxconn = match limits(&self.proxy.generation().config) == limits(&config) {
             true => None,
-            false => Some(start::max_connections(&generation.options, &config)?),
+            false => Some(confinement::max_connections(&generation.options, &config)?),
         };
         let listeners = generation.listeners(self.listeners.clone(), sent);
         let listeners = listeners.map_err(|error| error.to_string())?;

@@ -11,7 +11,7 @@ use sys::signals::{Signal, Signals};
 use super::certificate_writer::{self, WriterClient};
 use super::messages::{Inbox, MasterMessage};
 use super::serve::{PreviousState, ServingProcess};
-use super::{overrides, start, stderr};
+use super::{confinement, loading, overrides, stderr};
 
 /// The hidden argument after `role` that starts a worker. Both follow the master's arguments.
 pub const WORKER_WORD: &str = "haproxy";
@@ -29,7 +29,7 @@ const MAX_STATES_BYTES: u64 = 1 << 28;
 /// Runs the worker; returns the exit status.
 pub fn run() -> u8 {
     process::name::hide();
-    start::raise_descriptor_limit();
+    confinement::raise_descriptor_limit();
     stderr::init(false, false);
     proxy_admin::run::install_panic_hook();
     match start_serving() {
@@ -79,7 +79,7 @@ fn start_serving() -> Result<ServingProcess, String> {
     let listeners = generation.listeners(Listeners::default(), listeners).map_err(failed)?;
     let options = generation.options;
     stderr::init(options.quiet && !options.verbose, options.debug);
-    let config = start::load_from_record(&options, &generation.record)?;
+    let config = loading::load_from_record(&options, &generation.record)?;
     let dev_null = DevNull::prepare().map_err(failed)?;
     let writer_client = Some(WriterClient::new(requests));
     let previous =

@@ -1,5 +1,7 @@
 //! The program when started as `keepalived`: the supervisor and its helper processes.
 //!
+//! A module imports only the modules above it in this table.
+//!
 //! | module | purpose |
 //! |---|---|
 //! | `calendar` | dates and times of day |

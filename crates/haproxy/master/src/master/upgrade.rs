@@ -23,14 +23,14 @@ use serde::{Deserialize, Serialize};
 use sys::signals::Signal;
 
 use super::{Master, prepare, prepare_within_limit};
+use crate::loading::LoadedConfig;
 use crate::master_cli::Requester;
 use crate::messages::SocketEndpoint;
 use crate::options::Options;
 use crate::programs::InheritedProgram;
 use crate::record::{Record, Recorder};
-use crate::start::LoadedConfig;
 use crate::worker_handle::{HangTimer, InheritedWorker, Worker};
-use crate::{master_cli, start};
+use crate::{loading, master_cli};
 
 /// What a master passes to the binary that it executes.
 #[derive(Debug, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ impl Predecessor {
     ) -> Result<(LoadedConfig, Record, Listeners), String> {
         let inherited = self.listeners();
         let running = sys::inherited::take(self.record);
-        let from_files = match start::enter_directory(options) {
+        let from_files = match loading::enter_directory(options) {
             true => prepare_within_limit(options, None, &inherited),
             false => {
                 // The active configuration's Unix sockets, pid file and `chroot` are relative to that directory.

@@ -9,7 +9,8 @@ use std::os::unix::net::UnixStream;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 
-use super::{CLIENT, Client, IO_TIMEOUT, SharedCliState, lock};
+use super::{Client, IO_TIMEOUT, SharedCliState, lock};
+use crate::messages::CLIENT;
 
 const WORKER_OUTPUT: Token = Token(0);
 const CLIENT_INPUT: Token = Token(1);

@@ -86,7 +86,7 @@ pub(super) fn dump_servers(generation: &Generation) {
 
 /// Prints the memory usage. It has many lines, so it goes only to standard error.
 pub(super) fn dump_memory(generation: &Generation) {
-    super::stderr::print(&proxy_admin::api::usage(generation));
+    crate::stderr::print(&proxy_admin::api::usage(generation));
 }
 
 /// Requests that wait for a server of this proxy.
