@@ -503,7 +503,7 @@ impl Supervisor {
                     Some((kind, event)) => self.handle_role_event(kind, event),
                     None if token == SIGNALS => self.handle_signals(),
                     None if token == QUERY_DONE && self.lookups.is_query_done() => {
-                        self.handle_query_results()
+                        self.handle_query_results();
                     }
                     None if token == RELOAD_TIME => self.handle_reload_time_change(),
                     None => {}

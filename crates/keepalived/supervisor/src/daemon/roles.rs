@@ -370,7 +370,7 @@ impl Supervisor {
                 Some(status) if status.success() => self.handle_stopped(kind),
                 // The role cannot run on this machine and never has, not even before an upgrade.
                 _ if role.cannot_run && !role.ready && !role.is_inherited => {
-                    self.handle_stopped(kind)
+                    self.handle_stopped(kind);
                 }
                 _ => {
                     // The role was killed while stopping.
