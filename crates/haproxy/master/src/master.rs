@@ -1,6 +1,7 @@
 //! The master (`-W`): holds the listening sockets, starts and restarts the worker, and sends it new configurations. It
 //! serves no clients and keeps the privileges needed for binding.
 
+mod life_cycle;
 mod upgrade;
 
 use std::io;
@@ -27,6 +28,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 pub(super) use upgrade::Predecessor;
 
+use self::life_cycle::{CurrentWorker, Phase, RunState, StopCause};
 use super::certificate_writer::{WorkerRequest, WritablePaths};
 use super::confinement::Confinement;
 use super::inspection::{self, InspectionSocket, MasterState, Request};
@@ -41,7 +43,7 @@ use super::record::{Record, Recorder, Refreshed};
 use super::serve::{self, DRAINING, HANGING, REFUSED, SERVING, STOPPING, TOO_LARGE};
 use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
-use super::worker_handle::{EXIT, HangTimer, REQUEST, Worker};
+use super::worker_handle::{EXIT, HangTimer, REQUEST, Worker, WorkerState};
 use super::{loading, pid_file};
 use crate::options::Options;
 
@@ -86,6 +88,25 @@ impl MasterSettings {
 /// A configuration, the record of what was read for it, and its sockets.
 type Prepared = (loading::LoadedConfig, Record, Listeners);
 
+/// Why the worker gets a new configuration.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReloadKind {
+    Normal,
+    /// `hard-reload`: a new worker starts, and the old ones do not finish their last requests.
+    Hard,
+    /// Only the files that the active configuration names were reread.
+    Refresh,
+}
+
+/// A reload to which no worker has responded yet.
+struct PendingReload {
+    /// The configuration that stays active if the reload fails, and its sockets.
+    previous: Generation,
+    previous_listeners: Listeners,
+    /// The master's settings in the new configuration. They apply only once the worker has accepted it.
+    settings: Option<MasterSettings>,
+}
+
 /// The stage of a reload that executes the installed binary.
 enum Upgrading {
     /// The installed binary is checking whether it can run.
@@ -108,7 +129,7 @@ impl Upgrading {
 struct Replacement {
     /// The old worker, which serves meanwhile. It is the first of [`Master::old_workers`] while it lives.
     pid: u32,
-    /// `hard-reload`: old workers do not finish their last requests.
+    /// [`ReloadKind::Hard`]
     is_hard: bool,
     /// The new worker's tracking socket. A tracker must be connected to both workers, or it takes the old one's exit
     /// for a stop of the proxy.
@@ -125,32 +146,19 @@ struct Master {
     directory: PathBuf,
     generation: Generation,
     listeners: Listeners,
-    /// The previous configuration, kept until the worker has responded to a reload.
-    previous: Option<(Generation, Listeners)>,
-    /// The settings of the new configuration. They apply only once the worker has accepted it.
-    pending_settings: Option<MasterSettings>,
+    pending_reload: Option<PendingReload>,
     events: EventLoop,
     signals: Signals,
-    worker: Option<Worker>,
+    phase: Phase,
+    run_state: RunState,
+    worker: CurrentWorker,
     /// Earlier workers, newest first. The first may serve until the current worker does; the others are finishing their
     /// last requests.
     old_workers: Vec<Worker>,
     replacement: Option<Replacement>,
     /// `mworker-max-reloads`
     max_reloads: Option<u32>,
-    /// When to start a worker, if none is running.
-    start_at: u64,
     restarts: Restarts,
-    /// The signal that is stopping the master, and when to kill the worker.
-    stopping: Option<(Signal, Option<u64>)>,
-    /// The signal that former workers get once the current one has exited.
-    deferred_signal: Option<Signal>,
-    /// The foreground process that waits until the proxy serves.
-    starting: Option<Starting>,
-    /// Whether a worker has served.
-    has_served: bool,
-    /// The worker belongs to the previous binary, because this binary's worker could not serve.
-    has_outdated_worker: bool,
     /// The worker replaces one that died, does not serve yet, and may lack files that have changed.
     needs_refresh: bool,
     /// The result of the thread that is rereading the files.
@@ -169,12 +177,8 @@ struct Master {
     upgrading: Option<Upgrading>,
     /// A reload starts as soon as the previous one has finished.
     is_reload_due: bool,
-    /// The files are being read for a `hard-reload`.
-    is_hard: bool,
     /// How long the master took to read the files at the last reload, in nanoseconds.
     read_duration: u64,
-    /// The exit status of the failure that is stopping the master.
-    failure_code: Option<u8>,
     /// `no-exit-on-failure`: the master keeps running when a program fails or workers cannot start.
     no_exit_on_failure: bool,
     /// The files that the master writes for the worker: ACME certificates and account keys.
@@ -250,15 +254,11 @@ pub(super) fn run(
         replacement: None,
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
-        start_at: events.now(),
         restarts: Restarts::new(Policy::ProxyWorker),
-        worker: None,
-        previous: None,
-        pending_settings: None,
-        stopping: None,
-        deferred_signal: None,
-        has_served: false,
-        has_outdated_worker: false,
+        phase: Phase::Starting(starting),
+        run_state: RunState::Running,
+        worker: CurrentWorker::Due { at: 0 },
+        pending_reload: None,
         needs_refresh: false,
         refresh: None,
         rollback_reason,
@@ -267,15 +267,12 @@ pub(super) fn run(
         listeners,
         events,
         signals,
-        starting,
         cli_state,
         cli_listeners,
         programs,
         upgrading: None,
         is_reload_due: false,
-        is_hard: false,
         read_duration: 0,
-        failure_code: None,
         no_exit_on_failure: false,
         writable_paths: WritablePaths::new(&config),
         is_trackable: tracking_socket.is_some() || TrackingSocket::is_published(),
@@ -292,9 +289,9 @@ pub(super) fn run(
         log::error!("[haproxy.main()] {error}");
         1
     });
-    if master.has_served {
+    if master.phase.has_served() {
         paused.cancel_resume();
-    } else if let Some(worker) = &mut master.worker {
+    } else if let Some(worker) = master.worker.get_mut() {
         // The worker's sockets must be closed before the paused processes can listen again.
         worker.child.kill_and_wait();
     }
@@ -308,20 +305,25 @@ impl Master {
         loop {
             self.restore_inspection_socket();
             let now = self.events.now();
-            if self.worker.is_none() && self.stopping.is_none() && self.start_at <= now {
+            if matches!(self.worker, CurrentWorker::Due { at } if at <= now) && !self.is_stopping()
+            {
                 // If a worker could not start with the refreshed files, the next one receives them only once it serves.
-                if self.needs_refresh && self.previous.is_none() && self.rollback_reason.is_none() {
+                if self.needs_refresh
+                    && self.pending_reload.is_none()
+                    && self.rollback_reason.is_none()
+                {
                     self.refresh_before_start();
                 }
                 let now = self.events.now();
                 let started = self.start_worker(now);
                 match started.map_err(|error| format!("cannot start a worker: {error}")) {
                     // Memory, processes or descriptors are used up, and may become available again.
-                    Err(error) if self.has_served => {
+                    Err(error) if self.phase.has_served() => {
                         log::error!("[haproxy.main()] {error}");
                         let decision = self.restarts.spawn_failed(Duration::from_nanos(now));
-                        self.start_at = now + decision.delay.as_nanos() as u64;
-                        self.needs_refresh |= self.previous.is_none();
+                        self.worker =
+                            CurrentWorker::Due { at: now + decision.delay.as_nanos() as u64 };
+                        self.needs_refresh |= self.pending_reload.is_none();
                     }
                     // Exiting would also end the previous binary's worker.
                     Err(error) if !self.old_workers.is_empty() => {
@@ -332,10 +334,12 @@ impl Master {
                     started => started?,
                 }
             }
-            let deadline = match (&self.worker, self.stopping) {
-                (None, None) => Some(self.start_at),
-                (Some(_), None) => self.is_trackable.then_some(now + SOCKET_CHECK_INTERVAL),
-                (_, Some((_, kill_at))) => kill_at,
+            let deadline = match self.worker {
+                _ if self.is_stopping() => self.run_state.poll_timeout(),
+                CurrentWorker::Due { at } => Some(at),
+                CurrentWorker::Running(_) => {
+                    self.is_trackable.then_some(now + SOCKET_CHECK_INTERVAL)
+                }
             };
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
             let deadlines = [deadline, upgrade, self.hang_timeout(), self.refresh_timeout()];
@@ -351,13 +355,12 @@ impl Master {
             if ready.contains(&OLD_WORKER_REQUEST) {
                 self.handle_old_worker_requests();
             }
-            self.worker.iter_mut().for_each(Worker::confirm_write);
-            // Kill only once: a process that waits for a dead disk takes a long time to exit.
-            if let Some((_, kill_at)) = &mut self.stopping
-                && kill_at.take_if(|at| *at <= woken.now).is_some()
-            {
+            if let Some(worker) = self.worker.get_mut() {
+                worker.confirm_write();
+            }
+            if self.run_state.take_due_kill(woken.now) {
                 self.programs.signal(SIGKILL);
-                for worker in self.worker.iter().chain(&self.old_workers) {
+                for worker in self.workers() {
                     let _ = worker.child.kill();
                 }
             }
@@ -367,19 +370,22 @@ impl Master {
             if let Some(mut worker) = exited {
                 master_cli::lock(&self.cli_state).remove_worker(worker.child.pid());
                 // No refresh after a death during a reload: the new configuration may be the cause.
-                self.needs_refresh |= self.previous.is_none();
-                if self.previous.is_some() {
+                self.needs_refresh |= self.pending_reload.is_none();
+                if self.pending_reload.is_some() {
                     let reason = "the worker died during the last reload";
                     master_cli::finish_reload(&self.cli_state, Err(reason));
                     self.rollback_reason = Some(reason.to_owned());
-                } else if worker.is_loading && self.has_served && self.replacement.is_none() {
+                } else if worker.is_loading()
+                    && self.phase.has_served()
+                    && self.replacement.is_none()
+                {
                     // The configuration has worked before, and no other worker is serving.
                     self.restarts.load_failed();
                     process::name::hide();
                 }
                 self.roll_back();
                 worker.deregister(&self.events);
-                if let Some(signal) = self.deferred_signal.take() {
+                if let Some(signal) = self.run_state.take_deferred_signal() {
                     signal_workers(&self.old_workers, signal);
                 }
                 let status = worker.child.process.wait().map_err(failed)?;
@@ -395,23 +401,35 @@ impl Master {
             }
             self.advance_reload();
             self.advance_refresh();
-            let has_no_children = self.programs.is_empty() && self.old_workers.is_empty();
-            if let (None, true, Some((signal, _))) = (&self.worker, has_no_children, self.stopping)
-            {
-                let code = self.failure_code.unwrap_or_else(|| exit_code(signal));
+            let has_no_children = self.programs.is_empty() && self.workers().next().is_none();
+            if has_no_children && let Some(code) = self.run_state.exit_code() {
                 log::warn!("All workers exited. Exiting... ({code})");
                 return Ok(code);
             }
         }
     }
 
+    fn is_stopping(&self) -> bool {
+        self.run_state.is_stopping()
+    }
+
+    /// The current worker, then the former ones.
+    fn workers(&self) -> impl Iterator<Item = &Worker> {
+        self.worker.get().into_iter().chain(&self.old_workers)
+    }
+
+    /// The last configuration that a worker has accepted.
+    fn active_generation(&self) -> &Generation {
+        self.pending_reload.as_ref().map_or(&self.generation, |it| &it.previous)
+    }
+
     /// Recreates a deleted tracking socket. Without it, the next failover daemon would count the proxy as down.
     fn restore_tracking_socket(&mut self) {
         // The previous binary's worker may not know the message, and a replacement worker brings its own socket.
-        if self.has_outdated_worker || self.replacement.is_some() || self.stopping.is_some() {
+        if self.phase.has_outdated_worker() || self.replacement.is_some() || self.is_stopping() {
             return;
         }
-        if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
+        if let Some(worker) = self.worker.get().filter(|it| !it.is_loading())
             && self.is_trackable
             && let Err(error) =
                 TrackingSocket::restore(&mut self.tracking_socket, &worker.child.channel)
@@ -445,13 +463,13 @@ impl Master {
         if request == Request::Reload {
             self.reload();
         }
-        let is_switching = self.previous.is_some() || self.upgrading.is_some();
+        let is_switching = self.pending_reload.is_some() || self.upgrading.is_some();
         let state = MasterState {
-            is_stopping: self.stopping.is_some(),
+            is_stopping: self.is_stopping(),
             is_loading: self.is_reload_due || is_switching || self.is_loading(),
             refusal: self.refusal.clone(),
         };
-        let active = self.previous.as_ref().map_or(&self.generation, |it| &it.0);
+        let active = self.active_generation();
         let files = (request == Request::Files).then_some((&*self.directory, &active.record));
         if let Err(error) = inspection::respond(&client, &state, files) {
             log::debug!("cannot respond to apply: {error}");
@@ -469,21 +487,23 @@ impl Master {
             .filter(|_| self.replacement.is_none() || self.generation.is_refresh);
         // The states may be why workers fail. Drop them only for the last attempt: a brief memory shortage must not
         // take a server out of maintenance.
-        let is_last_attempt = self.restarts.is_last_attempt() && self.previous.is_none();
+        let is_last_attempt = self.restarts.is_last_attempt() && self.pending_reload.is_none();
         if is_last_attempt && states.take().is_some() {
             log::warn!("workers keep failing to start: retrying without the saved server states");
         }
         let worker = Worker::start(tracking_socket.as_ref(), states, now)?;
         worker.register(&self.events)?;
         let (child, channel) = (&worker.child, &worker.child.channel);
-        if self.has_served {
+        if self.phase.has_served() {
             // The processes of `-sf` have already sent their stick tables to an earlier worker.
             self.generation.options.finish.clear();
         }
         // As with `-sf`, the new worker must learn the `peers` tables from the serving one before its own counters are
         // valid.
-        let serving =
-            self.old_workers.first().filter(|_| self.replacement.is_some() || !self.has_served);
+        let serving = self
+            .old_workers
+            .first()
+            .filter(|_| self.replacement.is_some() || !self.phase.has_served());
         self.generation.options.finish.extend(serving.map(|it| it.child.pid()));
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), channel) {
             log::warn!("worker {}: {error}", child.pid());
@@ -494,11 +514,12 @@ impl Master {
             }
         }
         master_cli::lock(&self.cli_state).set_current_worker(child.pid(), channel.try_clone()?);
-        if self.has_outdated_worker {
+        if self.phase.has_outdated_worker() {
             // The new worker runs the binary and the files that the failed upgrade held back.
             self.refusal = None;
+            self.phase = Phase::Serving;
         }
-        (self.worker, self.has_outdated_worker) = (Some(worker), false);
+        self.worker = CurrentWorker::Running(worker);
         Ok(())
     }
 
@@ -514,7 +535,7 @@ impl Master {
             0 => log::warn!("{text}"),
             _ => log::error!("{text}"),
         }
-        if self.stopping.is_some() {
+        if self.is_stopping() {
             return None;
         }
         if self.cancel_replacement() {
@@ -524,12 +545,12 @@ impl Master {
             }
             return None;
         }
-        if !self.has_served && self.reinstate_old_worker() {
+        if !self.phase.has_served() && self.reinstate_old_worker() {
             self.report_failed_upgrade();
             return None;
         }
         self.journal.worker_died(&programs::describe_exit(status));
-        if !self.has_served {
+        if !self.phase.has_served() {
             return Some(1);
         }
         // After a reload, scripts terminate what they take for the old worker, and expect a new one to serve.
@@ -545,13 +566,13 @@ impl Master {
         if decision.give_up {
             self.fail(1);
         }
-        self.start_at = now + decision.delay.as_nanos() as u64;
+        self.worker = CurrentWorker::Due { at: now + decision.delay.as_nanos() as u64 };
         None
     }
 
     /// Reports that an upgrade has failed and the previous binary's worker keeps serving.
     fn report_failed_upgrade(&mut self) {
-        self.has_outdated_worker = true;
+        self.phase = Phase::OutdatedWorker;
         master_cli::finish_reload(&self.cli_state, Err(UPGRADE_FAILED));
         master_cli::lock(&self.cli_state).reloads.1 += 1;
         self.record_refusal(format!("{UPGRADE_FAILED}; see the log for the cause"));
@@ -581,11 +602,10 @@ impl Master {
         if let Err(error) = old_worker.register(&self.events) {
             log::warn!("worker {}: {error}", old_worker.child.pid());
         }
-        self.has_served = true;
         if let Ok(channel) = old_worker.child.channel.try_clone() {
             master_cli::lock(&self.cli_state).set_current_worker(old_worker.child.pid(), channel);
         }
-        self.worker = Some(old_worker);
+        self.worker = CurrentWorker::Running(old_worker);
         true
     }
 
@@ -601,7 +621,7 @@ impl Master {
             if started.inspect_err(|error| log::error!("{error}")).is_err() && !is_reload {
                 self.fail(1);
             }
-            if self.stopping.is_some() {
+            if self.is_stopping() {
                 break;
             }
         }
@@ -621,17 +641,20 @@ impl Master {
 
     /// Stops everything after a program has failed or no worker can start, unless `no-exit-on-failure` is set.
     fn fail(&mut self, code: u8) {
-        if self.stopping.is_none() && !self.no_exit_on_failure {
+        if !self.is_stopping() && !self.no_exit_on_failure {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
-            self.failure_code = Some(code);
-            self.stopping = Some((Signal::Terminate, Some(self.events.now() + KILL_TIMEOUT)));
+            self.run_state.hard_stop(
+                StopCause::Failure(code),
+                self.events.now() + KILL_TIMEOUT,
+                None,
+            );
             self.forward_signal(Signal::Terminate);
         }
     }
 
     /// Handles the worker's requests. A certificate that is written also goes into the record, for the next worker.
     fn handle_worker_requests(&mut self) {
-        let Some(worker) = &mut self.worker else { return };
+        let Some(worker) = self.worker.get_mut() else { return };
         let mut requests = Vec::new();
         if !self.writable_paths.serve(&worker.requests, &mut requests) {
             let _ = self.events.deregister(&worker.requests);
@@ -646,7 +669,7 @@ impl Master {
                 WorkerRequest::Written { file, text } => {
                     worker.awaits_confirmation = true;
                     worker.confirm_write();
-                    let previous = self.previous.as_mut().map(|(generation, _)| generation);
+                    let previous = self.pending_reload.as_mut().map(|it| &mut it.previous);
                     for generation in previous.into_iter().chain([&mut self.generation]) {
                         generation.record.rewrite(&file, text.as_bytes());
                     }
@@ -661,11 +684,11 @@ impl Master {
 
     fn handle_worker_messages(&mut self) -> Result<(), String> {
         loop {
-            let Some(worker) = &mut self.worker else { return Ok(()) };
+            let Some(worker) = self.worker.get_mut() else { return Ok(()) };
             let Ok(Some(message)) = worker.child.receive(&self.events) else { return Ok(()) };
             match &message[..] {
                 SERVING => {
-                    worker.is_loading = false;
+                    worker.state = WorkerState::Idle;
                     let is_new = !std::mem::replace(&mut worker.has_served, true);
                     self.handle_serving(is_new)?;
                     master_cli::finish_reload(&self.cli_state, Ok(()));
@@ -675,17 +698,15 @@ impl Master {
                     self.handle_refusal(&String::from_utf8_lossy(reason));
                 }
                 HANGING => {
-                    worker.is_loading = false;
+                    worker.state = WorkerState::Idle;
                     self.replace_hung_worker("has a hung thread");
                 }
                 // Another process has signalled the worker. The master would exit with it anyway, and its sockets would
                 // queue clients until then.
-                STOPPING if self.stopping.is_none() => self.handle_signal(Signal::DumpData),
+                STOPPING if !self.run_state.is_stopping() => self.handle_signal(Signal::DumpData),
                 DRAINING => {
-                    if let Some((_, Some(kill_at))) = &mut self.stopping {
-                        *kill_at =
-                            self.events.now() + STOP_DRAIN_LIMIT.as_nanos() as u64 + KILL_TIMEOUT;
-                    }
+                    let timeout = STOP_DRAIN_LIMIT.as_nanos() as u64 + KILL_TIMEOUT;
+                    self.run_state.postpone_kill(self.events.now() + timeout);
                 }
                 _ => {}
             }
@@ -694,7 +715,9 @@ impl Master {
 
     /// Handles the worker's report that it keeps the previous configuration.
     fn handle_refusal(&mut self, reason: &str) {
-        self.worker.iter_mut().for_each(|worker| worker.is_loading = false);
+        if let Some(worker) = self.worker.get_mut() {
+            worker.state = WorkerState::Idle;
+        }
         master_cli::lock(&self.cli_state).reloads.1 += 1;
         self.roll_back();
         self.refusal = Some(reason.to_owned());
@@ -706,7 +729,7 @@ impl Master {
 
     /// Handles the worker's report that it serves the latest configuration. `is_new`: it is the worker's first.
     fn handle_serving(&mut self, is_new: bool) -> Result<(), String> {
-        if let Some(worker) = self.worker.as_ref().filter(|_| is_new) {
+        if let Some(worker) = self.worker.get().filter(|_| is_new) {
             for old in &self.old_workers {
                 overrides::connect_workers(&worker.child.channel, &old.child.channel);
             }
@@ -715,7 +738,9 @@ impl Master {
             is_new && (self.replacement.is_some() || !self.old_workers.is_empty());
         self.restarts.started();
         process::name::show();
-        let is_reloaded = self.previous.take().is_some();
+        // This closes the sockets that only the previous configuration had.
+        let accepted = self.pending_reload.take().map(|it| it.settings);
+        let is_reloaded = accepted.is_some();
         let rollback_reason = self.rollback_reason.take().filter(|_| !is_reloaded);
         if is_reloaded && !self.generation.is_refresh {
             self.refusal = None;
@@ -725,7 +750,7 @@ impl Master {
             (self.needs_refresh, self.refresh) = (false, None);
         }
         self.journal.worker_serving(is_reloaded);
-        if let Some(settings) = self.pending_settings.take().filter(|_| self.stopping.is_none()) {
+        if let Some(settings) = accepted.flatten().filter(|_| !self.is_stopping()) {
             self.programs.signal_reload(Signal::DumpData.number());
             self.apply_settings(&settings, true);
         }
@@ -733,31 +758,36 @@ impl Master {
         if let Some(tracking_socket) = self
             .tracking_socket
             .as_mut()
-            .filter(|_| !self.has_outdated_worker && self.replacement.is_none())
+            .filter(|_| !self.phase.has_outdated_worker() && self.replacement.is_none())
             && let Err(error) = tracking_socket.publish()
         {
             log::error!("track_proxy cannot monitor this proxy: {error}");
             self.tracking_socket = None;
         }
-        if !self.has_served {
-            match self.stopping.is_none().then(|| pid_file::write_pid(&self.options)).transpose() {
+        let mut foreground = None;
+        if let Phase::Starting(starting) = &mut self.phase {
+            match (!self.run_state.is_stopping())
+                .then(|| pid_file::write_pid(&self.options))
+                .transpose()
+            {
                 // During an upgrade the file already has this pid, or that of the process that stopped this one.
                 Err(error) if !self.old_workers.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
-            self.has_served = true;
+            foreground = starting.take();
+            self.phase = Phase::Serving;
             old_processes::stop_old_processes(&self.options, None);
             for old_worker in &self.old_workers {
                 self.stop_old_worker(old_worker);
             }
-        } else if self.stopping.is_none() {
+        } else if !self.is_stopping() {
             pid_file::restore_missing_pid(&self.options);
             self.stop_overdue();
         }
         self.complete_replacement();
         // Until its socket was published, changes of the overrides reached only the former worker.
         if let Some(worker) =
-            self.worker.as_ref().filter(|_| was_unpublished && self.tracking_socket.is_some())
+            self.worker.get().filter(|_| was_unpublished && self.tracking_socket.is_some())
         {
             overrides::send_stored(&worker.child.channel);
         }
@@ -768,15 +798,15 @@ impl Master {
         log::info!("Loading success.");
         // Clear the status that a refused reload has left.
         process::systemd::ready_with_status("");
-        if let Some(starting) = self.starting.take() {
-            starting.ready().map_err(|error| error.to_string())?;
+        if let Some(foreground) = foreground {
+            foreground.ready().map_err(|error| error.to_string())?;
         }
         if let Some(reason) = rollback_reason {
             master_cli::lock(&self.cli_state).reloads.1 += 1;
             log::error!("{reason}; the previous configuration is active: reload again");
             master_cli::finish_reload(&self.cli_state, Err(&reason));
             self.report_refusal(reason);
-        } else if let (Some(reason), Some(worker)) = (&self.refusal, &self.worker) {
+        } else if let (Some(reason), Some(worker)) = (&self.refusal, self.worker.get()) {
             messages::send_refusal(reason, &worker.child.channel);
             notify_reload_failed();
         }
@@ -793,20 +823,24 @@ impl Master {
             Signal::Terminate | Signal::Interrupt => {
                 log::warn!("Exiting Master process...");
                 process::systemd::stopping();
-                self.stopping = Some((signal, Some(self.events.now() + KILL_TIMEOUT)));
+                let kill_at = self.events.now() + KILL_TIMEOUT;
                 // The current worker may wait for the clients of a leaving address, also for those of former workers.
-                let is_serving = self.worker.as_ref().is_some_and(|it| !it.is_loading);
-                self.deferred_signal = is_serving.then_some(signal);
+                let is_serving = self.worker.get().is_some_and(|it| !it.is_loading());
+                self.run_state.hard_stop(
+                    StopCause::Signal(signal),
+                    kill_at,
+                    is_serving.then_some(signal),
+                );
                 self.forward_signal(signal);
             }
             Signal::DumpData => {
                 log::warn!("Exiting Master process...");
                 process::systemd::stopping();
-                self.stopping.get_or_insert((signal, None));
+                self.run_state.soft_stop();
                 // While any process has the listening sockets open, clients would queue on them.
                 self.listeners = Listeners::default();
-                if let Some((_, listeners)) = &mut self.previous {
-                    *listeners = Listeners::default();
+                if let Some(reload) = &mut self.pending_reload {
+                    reload.previous_listeners = Listeners::default();
                 }
                 self.forward_signal(signal);
             }
@@ -817,19 +851,19 @@ impl Master {
     }
 
     fn forward_signal(&self, signal: Signal) {
-        if self.stopping.is_some() {
+        if self.is_stopping() {
             self.programs.signal(signal.number());
         }
-        let old_workers = self.old_workers.iter().filter(|_| self.deferred_signal != Some(signal));
-        signal_workers(self.worker.iter().chain(old_workers), signal);
+        let old_workers = self.old_workers.iter().filter(|_| !self.run_state.defers(signal));
+        signal_workers(self.worker.get().into_iter().chain(old_workers), signal);
     }
 
     /// Returns to the previous configuration after a reload has failed.
     fn roll_back(&mut self) {
-        self.pending_settings = None;
-        if let Some((generation, listeners)) = self.previous.take() {
-            self.listeners.restore_permissions(&listeners);
-            (self.generation, self.listeners) = (generation, listeners);
+        if let Some(PendingReload { previous, previous_listeners, .. }) = self.pending_reload.take()
+        {
+            self.listeners.restore_permissions(&previous_listeners);
+            (self.generation, self.listeners) = (previous, previous_listeners);
         }
     }
 }
@@ -847,12 +881,12 @@ fn signal_workers<'a>(workers: impl IntoIterator<Item = &'a Worker>, signal: Sig
 impl Master {
     /// Schedules a reload. If the files are invalid, nothing changes.
     fn reload(&mut self) {
-        if self.stopping.is_some() {
+        if self.is_stopping() {
             return;
         }
         log::info!("Reloading HAProxy");
         process::systemd::reloading();
-        if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
+        if let Some(worker) = self.worker.get().filter(|it| it.is_loading()) {
             let pid = worker.child.pid();
             log::info!("the reload is waiting for worker {pid} to load the previous configuration");
         }
@@ -863,12 +897,15 @@ impl Master {
     /// binary assumes that the newest worker is serving. Reloads that are requested meanwhile are merged into one.
     fn advance_reload(&mut self) {
         self.advance_upgrade();
-        let is_busy = self.is_loading() || self.upgrading.is_some() || self.stopping.is_some();
+        let is_busy = self.is_loading() || self.upgrading.is_some() || self.is_stopping();
         if is_busy || !std::mem::take(&mut self.is_reload_due) {
             return;
         }
         // The previous binary's worker may not understand this master's messages, and has other sockets.
-        if self.has_outdated_worker || sys::process::is_outdated() || has_outdated_libraries() {
+        if self.phase.has_outdated_worker()
+            || sys::process::is_outdated()
+            || has_outdated_libraries()
+        {
             match UpgradeCheck::start(
                 &process::name::name(),
                 &self.directory,
@@ -893,14 +930,14 @@ impl Master {
         };
         let Some(result) = result else { return };
         let was_checking = matches!(self.upgrading.take(), Some(Upgrading::Checking(_)));
-        if self.stopping.is_some() {
+        if self.is_stopping() {
             return;
         }
         self.handle_worker_requests();
         // Another reload is due and the check may have seen older files, so the check is repeated. The files are loaded
         // without waiting for it, because reloads may keep arriving faster than checks finish.
         if self.is_reload_due {
-            if was_checking && !self.is_loading() && !self.has_outdated_worker {
+            if was_checking && !self.is_loading() && !self.phase.has_outdated_worker() {
                 self.reload_files();
             }
             return;
@@ -922,35 +959,35 @@ impl Master {
     /// states survive the change. Returns `false` if that is impossible, for example because of a keyword that only the
     /// new binary knows.
     fn send_last_configuration(&mut self) -> bool {
-        let can_load = self.worker.is_some() && !self.is_loading() && !self.has_outdated_worker;
+        let can_load =
+            self.worker.get().is_some() && !self.is_loading() && !self.phase.has_outdated_worker();
         let Some(Ok(prepared)) = can_load.then(|| self.reread(None)) else {
             return false;
         };
-        if self.needs_replacement(&prepared.0.config) {
+        if self.needs_replacement(&prepared.0.config, ReloadKind::Normal) {
             // The next binary's worker is the replacement, and starts with the states in the configuration. An
             // intermediate worker would have to pass on stick tables that it is still learning.
             return false;
         }
-        self.switch_generation(prepared, false).is_ok()
+        self.switch_generation(prepared, ReloadKind::Normal).is_ok()
     }
 
     fn is_loading(&self) -> bool {
-        let is_worker_pending = self.replacement.is_some() && self.previous.is_some();
-        self.worker.as_ref().map_or(is_worker_pending, |it| it.is_loading)
+        let is_worker_pending = self.replacement.is_some() && self.pending_reload.is_some();
+        self.worker.get().map_or(is_worker_pending, Worker::is_loading)
     }
 
     /// Reloads without executing another binary.
     fn reload_files(&mut self) {
         // A client that requests a reload from now on may have changed a file that was already read, so it waits for
         // the next one.
-        let waiting = {
+        let (waiting, is_hard) = {
             let mut cli_state = master_cli::lock(&self.cli_state);
             cli_state.start_reload();
-            self.is_hard = std::mem::take(&mut cli_state.is_hard);
-            std::mem::take(&mut cli_state.waiting)
+            (std::mem::take(&mut cli_state.waiting), std::mem::take(&mut cli_state.is_hard))
         };
-        let result = self.load_new_configuration();
-        self.is_hard = false;
+        let kind = if is_hard { ReloadKind::Hard } else { ReloadKind::Normal };
+        let result = self.load_new_configuration(kind);
         if let Err(error) = &result {
             log::error!("{error}; the running configuration stays active");
         }
@@ -984,14 +1021,14 @@ impl Master {
 
     /// Reports a refused reload to the journal and the worker.
     fn record_refusal(&mut self, reason: String) {
-        if let Some(worker) = &self.worker {
+        if let Some(worker) = self.worker.get() {
             messages::send_refusal(&reason, &worker.child.channel);
         }
         self.refusal = Some(reason.clone());
         self.journal.reload_refused(reason);
     }
 
-    fn load_new_configuration(&mut self) -> Result<(), String> {
+    fn load_new_configuration(&mut self, kind: ReloadKind) -> Result<(), String> {
         let prepared = self.reread(None)?;
         let confinement = self.generation.confinement.next(&prepared.0.config);
         if let Some(error) = confinement.start_error() {
@@ -1004,8 +1041,7 @@ impl Master {
             log::warn!("{text}");
         }
         let settings = MasterSettings::of(&prepared.0.config);
-        self.switch_generation(prepared, false)?;
-        self.pending_settings = Some(settings);
+        self.switch_generation(prepared, kind)?.settings = Some(settings);
         Ok(())
     }
 
@@ -1024,13 +1060,18 @@ impl Master {
     }
 
     /// Makes this configuration the current one, and sends it to the worker.
-    fn switch_generation(&mut self, prepared: Prepared, is_refresh: bool) -> Result<(), String> {
+    fn switch_generation(
+        &mut self,
+        prepared: Prepared,
+        kind: ReloadKind,
+    ) -> Result<&mut PendingReload, String> {
+        let is_refresh = kind == ReloadKind::Refresh;
         let (loaded, record, listeners) = prepared;
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_refresh = is_refresh;
         generation.confinement = self.generation.confinement.next(&loaded.config);
         self.writable_paths.add(&loaded.config);
-        self.start_replacement(&loaded.config);
+        self.start_replacement(&loaded.config, kind);
         // Under a limit, which a cgroup shares, the master frees its memory before the worker takes as much. Otherwise
         // the worker need not wait for that, or for the comparison of the files.
         let worker_memory = loaded.worker_memory;
@@ -1041,7 +1082,7 @@ impl Master {
             self.journal.reload_sent(&self.options, &before, &generation.record);
             sys::memory::give_back();
         }
-        if let Some(worker) = &mut self.worker {
+        if let Some(worker) = self.worker.get_mut() {
             let now = self.events.now();
             // A worker whose channel stays full is hung, and is replaced like any other that does not respond.
             if let Err(error) = generation.send(&listeners, &self.listeners, &worker.child.channel)
@@ -1049,7 +1090,7 @@ impl Master {
             {
                 return Err(format!("the worker does not respond: {error}"));
             }
-            (worker.is_loading, worker.hang_timer) = (true, Some(HangTimer::start(now)));
+            worker.state = WorkerState::Loading(Some(HangTimer::start(now)));
             worker.is_reloaded |= !is_refresh;
         }
         let last = std::mem::replace(&mut self.generation, generation);
@@ -1058,8 +1099,11 @@ impl Master {
             let before = last.record.configuration(&self.options.files);
             self.journal.reload_sent(&self.options, &before, &self.generation.record);
         }
-        self.previous.get_or_insert((last, bound));
-        Ok(())
+        Ok(self.pending_reload.get_or_insert(PendingReload {
+            previous: last,
+            previous_listeners: bound,
+            settings: None,
+        }))
     }
 }
 
@@ -1070,8 +1114,8 @@ impl Master {
 /// is in its `chroot`), when the worker hangs, when its [`Confinement`] changes, or when the configuration requests it.
 impl Master {
     /// Whether this configuration requests a new worker, or the running worker could not load it as the master did.
-    fn needs_replacement(&self, config: &Config) -> bool {
-        self.is_hard
+    fn needs_replacement(&self, config: &Config, kind: ReloadKind) -> bool {
+        kind == ReloadKind::Hard
             || config.global.new_worker_on_reload
             || self.replacement_reason(config).is_some()
     }
@@ -1088,54 +1132,50 @@ impl Master {
     }
 
     /// Demotes the running worker, if this configuration needs a new one.
-    fn start_replacement(&mut self, config: &Config) {
-        if self.needs_replacement(config) && self.worker.is_some() {
+    fn start_replacement(&mut self, config: &Config, kind: ReloadKind) {
+        if self.needs_replacement(config, kind) && self.worker.get().is_some() {
             if let Some(reason) =
                 self.replacement_reason(config).filter(|_| !config.global.new_worker_on_reload)
             {
                 log::info!("{reason}: starting a new worker");
             }
-            self.demote_worker();
+            self.demote_worker(kind);
         }
     }
 
     /// Starts a new worker for the configuration that the running one cannot load.
     fn replace_hung_worker(&mut self, symptom: &str) {
-        let Some(worker) = self.worker.as_ref().filter(|_| self.stopping.is_none()) else { return };
+        let Some(worker) = self.worker.get().filter(|_| !self.is_stopping()) else { return };
         log::error!("worker {} {symptom}: starting a new worker", worker.child.pid());
-        self.demote_worker();
+        self.demote_worker(ReloadKind::Normal);
     }
 
     /// When [`Self::handle_hung_workers`] is due.
     fn hang_timeout(&self) -> Option<u64> {
-        let timers =
-            self.worker.iter().chain(&self.old_workers).filter_map(Worker::running_hang_timer);
+        let timers = self.workers().filter_map(Worker::hang_timer);
         timers.map(HangTimer::poll_timeout).min()
     }
 
     /// Kills or replaces workers that have not responded to a reload in time.
     fn handle_hung_workers(&mut self) {
         let now = self.events.now();
-        for timer in self
-            .worker
-            .iter_mut()
-            .chain(&mut self.old_workers)
-            .filter_map(|it| it.hang_timer.as_mut())
-        {
-            timer.tick(now);
+        for worker in self.worker.get_mut().into_iter().chain(&mut self.old_workers) {
+            if let WorkerState::Loading(Some(timer)) = &mut worker.state {
+                timer.tick(now);
+            }
         }
         let is_hung = |it: &Worker| {
-            it.running_hang_timer().is_some_and(|timer| timer.has_expired(self.read_duration))
+            it.hang_timer().is_some_and(|timer| timer.has_expired(self.read_duration))
         };
         if let Some(index) = self.old_workers.iter().position(is_hung) {
             let old_worker = &mut self.old_workers[index];
-            old_worker.hang_timer = None;
+            old_worker.set_hang_timer(None);
             // A hung worker handles no signals either, and its other threads may keep accepting clients.
             if matches!(old_worker.child.channel.receive(), Ok(Incoming::Empty)) {
                 kill(old_worker);
             }
         } else if self.awaited_worker().is_some_and(is_hung) {
-            match (&self.replacement, &mut self.worker) {
+            match (&self.replacement, self.worker.get_mut()) {
                 (Some(_), Some(new)) => kill(new),
                 _ => self.replace_hung_worker("does not respond"),
             }
@@ -1147,17 +1187,17 @@ impl Master {
     fn awaited_worker(&self) -> Option<&Worker> {
         let is_urgent = self.replacement.is_none() || self.is_reload_due;
         self.worker
-            .as_ref()
-            .filter(|_| self.previous.is_some() && self.stopping.is_none() && is_urgent)
+            .get()
+            .filter(|_| self.pending_reload.is_some() && !self.is_stopping() && is_urgent)
     }
 
     /// Makes the current worker the first former one. It keeps serving until a new worker does.
-    fn demote_worker(&mut self) {
-        let Some(mut worker) = self.worker.take() else { return };
-        worker.hang_timer = None;
+    fn demote_worker(&mut self, kind: ReloadKind) {
+        let Some(mut worker) = self.worker.take_if(|_| true) else { return };
+        worker.set_hang_timer(None);
         let _ = self.events.deregister(&worker.child.channel);
         let _ = self.events.deregister(&worker.requests);
-        let (pid, is_hard) = (worker.child.pid(), self.is_hard);
+        let (pid, is_hard) = (worker.child.pid(), kind == ReloadKind::Hard);
         self.replacement =
             Some(Replacement { pid, is_hard, tracking_socket: TrackingSocket::unpublished() });
         self.old_workers.insert(0, worker);
@@ -1177,10 +1217,10 @@ impl Master {
         }
         // If the master is stopping, it has already signalled the old worker.
         let old =
-            self.old_workers.first().filter(|it| it.child.pid() == pid && self.stopping.is_none());
+            self.old_workers.first().filter(|it| it.child.pid() == pid && !self.is_stopping());
         if let Some(old) = old {
             self.stop_old_worker(old);
-            self.old_workers[0].hang_timer = Some(HangTimer::start(self.events.now()));
+            self.old_workers[0].set_hang_timer(Some(HangTimer::start(self.events.now())));
         }
         for old in self.old_workers.iter().filter(|_| is_hard) {
             log::warn!("hard-reload: closing the connections of worker {}", old.child.pid());
@@ -1230,7 +1270,7 @@ impl Master {
         let Some(replacement) = self.replacement.take() else { return false };
         match self.old_workers.first().filter(|it| it.child.pid() == replacement.pid) {
             // The old worker may still apply the abandoned configuration, so the next worker replaces it.
-            Some(old) if old.is_loading => self.replacement = Some(replacement),
+            Some(old) if old.is_loading() => self.replacement = Some(replacement),
             Some(_) => return self.reinstate_old_worker(),
             None => {}
         }
@@ -1262,7 +1302,7 @@ impl Master {
         if self.refresh.is_some() {
             return;
         }
-        let active = self.previous.as_ref().map_or(&self.generation, |it| &it.0);
+        let active = self.active_generation();
         let config_paths = self.options.files.clone();
         let mut record = active.record.without_auxiliary_files(&config_paths);
         let directory = self.options.directory.as_ref().map(|it| self.directory.join(it));
@@ -1293,8 +1333,8 @@ impl Master {
 
     /// Sends files that arrived late to the worker, unless it is loading a configuration.
     fn advance_refresh(&mut self) {
-        let is_serving = self.worker.as_ref().is_some_and(|it| !it.is_loading);
-        if !is_serving || self.upgrading.is_some() || self.stopping.is_some() {
+        let is_serving = self.worker.get().is_some_and(|it| !it.is_loading());
+        if !is_serving || self.upgrading.is_some() || self.is_stopping() {
             return;
         }
         let Some(record) = self.receive_refresh(Duration::ZERO) else { return };
@@ -1316,8 +1356,9 @@ impl Master {
 
     fn send_refreshed_files(&mut self, record: &Record) {
         log::info!("files have changed since the last reload: sending them to the new worker");
-        if let Err(error) =
-            self.reread(Some(record)).and_then(|it| self.switch_generation(it, true))
+        if let Err(error) = self
+            .reread(Some(record))
+            .and_then(|it| self.switch_generation(it, ReloadKind::Refresh).map(drop))
         {
             log::error!("{error}; the worker keeps the files from the last reload");
         }
@@ -1381,14 +1422,6 @@ fn log_upgrade_error(reason: &str) {
 
 fn kill(worker: &mut Worker) {
     log::error!("worker {} is hung: killing it", worker.child.pid());
-    worker.hang_timer = None;
+    worker.set_hang_timer(None);
     let _ = worker.child.kill();
-}
-
-/// The master's exit status, as in HAProxy: 0 after a regular stop, 130 after an interrupt.
-fn exit_code(signal: Signal) -> u8 {
-    match signal {
-        Signal::DumpData | Signal::Terminate => 0,
-        other => 128 + u8::try_from(other.number()).unwrap_or_default(),
-    }
 }

@@ -31,14 +31,19 @@ const TICK: u64 = 500_000_000;
 /// A worker that crosses a live upgrade: its pid, its pidfd, and the descriptors of its control and request channels.
 pub(super) type InheritedWorker = (u32, RawFd, RawFd, RawFd);
 
+#[derive(Clone, Copy)]
+pub(super) enum WorkerState {
+    /// The worker has not yet reported the result of loading the last configuration. The timer, if any, limits the wait.
+    Loading(Option<HangTimer>),
+    /// The worker has responded to every configuration.
+    Idle,
+}
+
 pub(super) struct Worker {
     pub(super) child: ChildHandle,
     /// The channel on which the worker requests certificate writes and sends journal events and server states.
     pub(super) requests: Channel,
-    /// The worker has not yet reported the result of loading the last configuration.
-    pub(super) is_loading: bool,
-    /// Limits the wait for that result. `None`: there is no limit.
-    pub(super) hang_timer: Option<HangTimer>,
+    pub(super) state: WorkerState,
     /// A file was written for the worker, which has not yet received the confirmation.
     pub(super) awaits_confirmation: bool,
     /// The worker has been through a reload, so in HAProxy it would be a former worker.
@@ -78,12 +83,10 @@ impl Worker {
         }
         let child = ChildHandle::spawn(command, channels)?;
         log::info!("New worker ({}) forked", child.pid());
-        let hang_timer = Some(HangTimer::start(now));
         Ok(Self {
             child,
             requests,
-            is_loading: true,
-            hang_timer,
+            state: WorkerState::Loading(Some(HangTimer::start(now))),
             awaits_confirmation: false,
             is_reloaded: false,
             has_served: false,
@@ -98,8 +101,7 @@ impl Worker {
         Ok(Self {
             child: ChildHandle::inherit((pid, pidfd, channel))?,
             requests: inherit_channel(requests)?,
-            is_loading: hang_timer.is_some(),
-            hang_timer,
+            state: hang_timer.map_or(WorkerState::Idle, |it| WorkerState::Loading(Some(it))),
             awaits_confirmation: false,
             is_reloaded: true,
             has_served: true,
@@ -120,15 +122,29 @@ impl Worker {
         }
     }
 
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(self.state, WorkerState::Loading(_))
+    }
+
     /// The timer for a pending response, if the wait is limited.
-    pub(super) fn running_hang_timer(&self) -> Option<HangTimer> {
-        self.hang_timer.filter(|_| self.is_loading)
+    pub(super) fn hang_timer(&self) -> Option<HangTimer> {
+        match self.state {
+            WorkerState::Loading(timer) => timer,
+            WorkerState::Idle => None,
+        }
+    }
+
+    /// Sets or removes the limit on the wait for a pending response, if there is one.
+    pub(super) fn set_hang_timer(&mut self, timer: Option<HangTimer>) {
+        if self.is_loading() {
+            self.state = WorkerState::Loading(timer);
+        }
     }
 
     /// Confirms a written file, but not during a reload: the reload read the file earlier, and would replace the new
     /// certificate with the old one.
     pub(super) fn confirm_write(&mut self) {
-        if !self.is_loading && std::mem::take(&mut self.awaits_confirmation) {
+        if !self.is_loading() && std::mem::take(&mut self.awaits_confirmation) {
             super::certificate_writer::confirm(&self.requests);
         }
     }
