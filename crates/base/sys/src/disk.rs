@@ -4,17 +4,17 @@ use std::path::Path;
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 
-/// A disk with fewer bytes is full.
-const ROOM: u64 = 1 << 16;
+/// A file system with fewer free bytes counts as full.
+const MIN_FREE_BYTES: u64 = 1 << 16;
 
-/// Whether nothing more can be written to a folder, because its file system has no room or no file left. What cannot
-/// be asked is not full.
-pub fn is_full(folder: &Path) -> bool {
-    // File systems without limits say 0 for them.
-    statvfs(folder).is_ok_and(|it| {
-        let has_no_room = it.blocks() > 0 && it.blocks_free() * it.fragment_size() < ROOM;
-        let has_no_file = it.files() > 0 && it.files_free() == 0;
-        !it.flags().contains(FsFlags::ST_RDONLY) && (has_no_room || has_no_file)
+/// Whether the file system of a directory is out of space or inodes. `false` if it cannot be queried.
+pub fn is_full(directory: &Path) -> bool {
+    // File systems without limits report 0.
+    statvfs(directory).is_ok_and(|it| {
+        let is_out_of_space =
+            it.blocks() > 0 && it.blocks_free() * it.fragment_size() < MIN_FREE_BYTES;
+        let is_out_of_inodes = it.files() > 0 && it.files_free() == 0;
+        !it.flags().contains(FsFlags::ST_RDONLY) && (is_out_of_space || is_out_of_inodes)
     })
 }
 
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_limit_is_never_full() {
+    fn unlimited_or_missing_file_system_is_not_full() {
         assert!(!is_full(Path::new("/proc")) && !is_full(Path::new("/nowhere")));
     }
 }

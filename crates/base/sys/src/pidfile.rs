@@ -37,7 +37,6 @@ pub enum PidFileError {
     /// The path is a link, a directory or another special file.
     #[error("it is not a regular file")]
     NotAFile,
-    /// The system's error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -47,13 +46,13 @@ fn holder(pid: Option<u32>) -> String {
 }
 
 impl PidFileError {
-    /// Whether the disk is full or read-only, which is no reason not to work.
+    /// Whether the disk is full or read-only, which should not prevent a start.
     pub fn is_of_disk(&self) -> bool {
-        matches!(self, Self::Io(error) if is_of_disk(error))
+        matches!(self, Self::Io(error) if is_disk_error(error))
     }
 }
 
-fn is_of_disk(error: &io::Error) -> bool {
+fn is_disk_error(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
 }
@@ -84,14 +83,14 @@ impl PidFile {
             if let Some(other) = written.filter(|other| *other != pid && is_keepalived(*other)) {
                 return Err(PidFileError::Running(Some(other)));
             }
-            // A reader's lock stays with the old file. If that cannot be removed, the pid in it has to do.
+            // A read lock stays with the old file, so replace it. If it cannot be removed, rely on the pid alone.
             if !has_lock && std::fs::remove_file(&path).is_ok() {
                 continue;
             }
             file.set_permissions(Permissions::from_mode(MODE))?;
             let mut locked = Self { path, file, missing: None };
             match locked.set(pid) {
-                Err(error) if is_of_disk(&error) => {
+                Err(error) if is_disk_error(&error) => {
                     log::warn!("{} has no pid: {error}", locked.path.display());
                 }
                 written => written?,
@@ -120,7 +119,7 @@ impl PidFile {
         self.missing.is_none_or(|pid| self.set(pid).is_ok())
     }
 
-    /// Shows to [`is_ending`] that the file will soon be free: from now on only its first byte is locked.
+    /// Signals to [`is_ending`] that the file will soon be free: from now on only its first byte is locked.
     pub fn announce_end(&self) {
         // If this fails, the next daemon does not wait.
         let _ = fcntl(&self.file, FcntlArg::F_OFD_SETLK(&range(libc::F_UNLCK, 1)));
@@ -133,7 +132,6 @@ impl PidFile {
         let _ = self.file.set_len(0);
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -154,8 +152,8 @@ pub fn running(path: &Path) -> Option<u32> {
     read_pid(&mut file).filter(|pid| is_keepalived(*pid))
 }
 
-/// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, that can outlast an `exec`.
-/// `None` if we have one too: then we are what that process has become.
+/// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, a memfd can survive
+/// an `exec`. `None` if this process has one too, because then it is that process after the `exec`.
 pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
     let pid = read_pid(&mut open_to_read(path).ok()?)?;
     let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));
@@ -167,7 +165,7 @@ pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
     (has_it(&pid.to_string()) && !has_it("self")).then_some(pid)
 }
 
-/// Whether a [`PidFile`] of this path exists in any process. Unlike its number, that cannot be left over.
+/// Whether any process holds a [`PidFile`] of this path. Unlike the pid in the file, the lock cannot be stale.
 pub fn is_held(path: &Path) -> bool {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
     let file = OpenOptions::new().write(true).custom_flags(flags).open(path);
@@ -185,7 +183,7 @@ fn remove_foreign(path: &Path) {
     let Ok(file) = open_to_read(path) else { return };
     let is_foreign = file.metadata().is_ok_and(|it| it.is_file() && it.uid() != geteuid().as_raw());
     let is_stale = is_foreign && !is_locked_from(&file, 0) && running(path).is_none();
-    // Of two starts at once neither must remove the new file of the other. `flock` needs no right to write.
+    // With two concurrent starts, neither may remove the other's new file. `flock` needs no write permission.
     if is_stale && file.try_lock().is_ok() && is_same(path, &file) {
         let _ = std::fs::remove_file(path);
     }
@@ -218,7 +216,7 @@ fn range(kind: libc::c_int, start: u8) -> libc::flock {
     range
 }
 
-/// Whether somebody else has a write lock on a byte from `start` on, or may have.
+/// Whether another holder has a write lock on a byte from `start` on; `true` if the query fails.
 fn is_locked_from(file: &File, start: u8) -> bool {
     let mut found = range(libc::F_RDLCK, start);
     let _ = fcntl(file, FcntlArg::F_OFD_GETLK(&mut found));
@@ -247,8 +245,8 @@ fn is_same(path: &Path, file: &File) -> bool {
     }
 }
 
-/// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter`
-/// is none. Zombies do not count, which remain in containers whose first process does not reap them. Nor do we.
+/// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter` is not one.
+/// Zombies, which remain in containers whose PID 1 does not reap them, and our own processes do not count.
 fn is_keepalived(pid: u32) -> bool {
     if crate::init::is_own(pid) || is_shell(pid) {
         return false;
@@ -264,7 +262,7 @@ fn is_keepalived(pid: u32) -> bool {
     })
 }
 
-/// A shell has the name of its script, and that which starts us may be `/etc/init.d/keepalived`.
+/// A shell is named after its script, and the script that starts us may be `/etc/init.d/keepalived`.
 fn is_shell(pid: u32) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line);
@@ -283,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time() {
+    fn second_creation_fails_while_the_file_is_locked() {
         let (_directory, path) = directory();
         let mut file = PidFile::create(&path, 1234567).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "1234567\n");
@@ -298,10 +296,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pid_that_a_full_disk_did_not_take_is_written_later() {
+    fn pid_is_written_later_if_the_disk_was_full() {
         let (_directory, path) = directory();
         let mut file = PidFile::create(&path, 5).unwrap();
-        // One that cannot be written stands for the full disk.
+        // A read-only descriptor simulates the full disk.
         let writable = std::mem::replace(&mut file.file, File::open(&path).unwrap());
         assert!(file.set(1234).is_err());
         assert!(!file.complete());
@@ -311,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_left_is_taken_over() {
+    fn stale_file_is_taken_over() {
         let (_directory, path) = directory();
         for left in ["", "99999999\n", "nonsense and much more than a number has\n"] {
             std::fs::write(&path, left).unwrap();
@@ -339,29 +337,29 @@ mod tests {
     #[test]
     fn a_file_of_another_user_is_replaced_unless_it_is_held() {
         let (_directory, path) = directory();
-        let give_away = || std::os::unix::fs::chown(&path, Some(4711), None);
+        let change_owner = || std::os::unix::fs::chown(&path, Some(4711), None);
         std::fs::write(&path, "99999999\n").unwrap();
-        if testkit::privileged("root", give_away()).is_none() {
+        if testkit::privileged("root", change_owner()).is_none() {
             return;
         }
         let _file = PidFile::create(&path, 5).unwrap();
         assert_eq!(path.metadata().unwrap().uid(), geteuid().as_raw());
-        give_away().unwrap();
+        change_owner().unwrap();
         assert!(matches!(PidFile::create(&path, 6), Err(PidFileError::Running(Some(5)))));
     }
 
     #[test]
     fn a_live_keepalived_without_lock_counts() {
         let (_directory, path) = directory();
-        // A thread has a name of its own, and its id is as good as a process's for /proc.
-        let (answer, ask) = std::sync::mpsc::channel();
+        // A thread has its own name, and /proc accepts its id like a pid.
+        let (tid_sender, tid_receiver) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || {
             crate::process::set_name("Keepalived_vrrp");
-            answer.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
+            tid_sender.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
             let _ = ended.recv();
         });
-        let pid = ask.recv().unwrap();
+        let pid = tid_receiver.recv().unwrap();
         std::fs::write(&path, format!("{pid}\n")).unwrap();
         assert_eq!(running(&path), Some(pid));
         let error = PidFile::create(&path, 5).unwrap_err();
@@ -371,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exporter_for_keepalived_is_none() {
+    fn keepalived_exporter_does_not_count() {
         let thread = std::thread::spawn(|| {
             crate::process::set_name("keepalived-expo");
             is_keepalived(nix::unistd::gettid().as_raw().unsigned_abs())
@@ -380,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_is_called_keepalived_is_none() {
+    fn script_named_keepalived_does_not_count() {
         use std::process::{Command, Stdio};
         let mut script = Command::new("/bin/sh")
             .args(["-c", "printf keepalived > /proc/$$/comm; echo; read line"])
@@ -395,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn real_time_a_keepalived_that_nobody_has_waited_for_does_not_count() {
+    fn real_time_zombie_keepalived_does_not_count() {
         let (_directory, path) = directory();
         let child = crate::process::Command::new("/bin/sh")
             .name("keepalived")
@@ -408,7 +406,7 @@ mod tests {
         };
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while !ended() {
-            assert!(std::time::Instant::now() < limit, "it does not end");
+            assert!(std::time::Instant::now() < limit, "the child does not exit");
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         std::fs::write(&path, format!("{}\n", child.id())).unwrap();
@@ -431,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_elses_file_is_not_removed() {
+    fn file_of_another_process_is_not_removed() {
         let (_directory, path) = directory();
         let file = PidFile::create(&path, 5).unwrap();
         std::fs::remove_file(&path).unwrap();

@@ -97,7 +97,7 @@ pub fn lock_memory() -> io::Result<()> {
     if soft == RLIM_INFINITY {
         return Ok(mlockall(flags)?);
     }
-    // With a limit of 0 the kernel tells whether we are exempt. CAP_IPC_LOCK of a user namespace is not enough.
+    // With a limit of 0, the call succeeds only if we are exempt. CAP_IPC_LOCK of a user namespace is not enough.
     setrlimit(Resource::RLIMIT_MEMLOCK, 0, hard)?;
     let locked = mlockall(flags);
     setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
@@ -133,37 +133,40 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// Applies what differs from `before` to the calling thread (memory and limit: to the process). What is no longer
-    /// set is again as [`limits::remember`] found it. Returns failures by the suffix of the keyword: `priority`,
+    /// Applies what differs from `before` to the calling thread (memory and limit: to the process). Removed settings
+    /// return to the values of [`limits::remember`]. Returns failures by the suffix of the keyword: `priority`,
     /// `cpu_affinity`, ….
     pub fn apply(&self, before: &Self) -> Vec<(&'static str, io::Error)> {
         let mut refused = Vec::new();
-        let mut told = |what, result: io::Result<()>| {
-            refused.extend(result.err().map(|error| (what, error)));
+        let mut record = |keyword, result: io::Result<()>| {
+            refused.extend(result.err().map(|error| (keyword, error)));
         };
         let first = limits::remembered();
         if self.nice != before.nice {
             let nice = if self.nice == 0 { first.map_or(0, Remembered::nice) } else { self.nice };
-            told("priority", set_nice(nice));
+            record("priority", set_nice(nice));
         }
         if self.processors != before.processors {
             let result = match self.processors.is_empty() {
                 true => first.map_or(Ok(()), Remembered::restore_affinity),
                 false => set_affinity(&self.processors),
             };
-            told("cpu_affinity", result);
+            record("cpu_affinity", result);
         }
         if self.no_swap != before.no_swap {
             let unlock = || munlockall().map_err(io::Error::from);
-            told("no_swap", if self.no_swap { lock_memory() } else { unlock() });
+            record("no_swap", if self.no_swap { lock_memory() } else { unlock() });
         }
         if self.realtime != before.realtime {
             let ordinary = || schedule(libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK, 0);
-            told("rt_priority", self.realtime.map_or_else(ordinary, set_realtime));
+            record("rt_priority", self.realtime.map_or_else(ordinary, set_realtime));
         }
         if self.realtime_limit != before.realtime_limit {
             let restore = || first.map_or(Ok(()), Remembered::restore_realtime_limit);
-            told("rlimit_rttime", self.realtime_limit.map_or_else(restore, limits::limit_realtime));
+            record(
+                "rlimit_rttime",
+                self.realtime_limit.map_or_else(restore, limits::limit_realtime),
+            );
         }
         refused
     }
@@ -175,13 +178,13 @@ mod tests {
 
     use super::*;
 
-    /// Each in a thread of its own, because that is what it changes.
+    /// Runs a test in its own thread, because it changes that thread's scheduling.
     fn in_thread(test: impl FnOnce() + Send + 'static) {
         thread::spawn(test).join().unwrap();
     }
 
     #[test]
-    fn a_thread_becomes_realtime_alone() {
+    fn realtime_priority_applies_only_to_the_calling_thread() {
         in_thread(|| {
             if testkit::privileged("real-time priorities", set_realtime(1)).is_some() {
                 assert_eq!(realtime(), Some(1));
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_to_its_processors() {
+    fn affinity_is_set_and_reset() {
         in_thread(|| {
             let all = affinity().unwrap();
             set_affinity(&all[..1]).unwrap();
@@ -224,7 +227,7 @@ mod tests {
         in_thread(|| {
             // SAFETY: no pointers.
             let nice = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-            // From the niceness of the caller, which may be the highest already.
+            // Start at the caller's niceness, which may already be the highest.
             for value in nice()..=19 {
                 set_nice(value.try_into().unwrap()).unwrap();
                 assert_eq!(nice(), value);

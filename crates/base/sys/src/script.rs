@@ -25,7 +25,8 @@ use crate::process::{Child, Command, Credentials, Lifeline, SpawnError, Stdio, S
 pub struct ScriptCommand {
     /// The absolute path of the program.
     pub program: PathBuf,
-    /// The path with links that led to `program`. It is started if that has gone: an update has moved the links.
+    /// The path with links that resolved to `program`. It is used if `program` no longer exists because an update
+    /// changed the links.
     pub link: Option<PathBuf>,
     /// `enable_script_security`: before each start it is checked that only root can change the program.
     pub is_guarded: bool,
@@ -89,7 +90,7 @@ impl fmt::Display for Outcome {
             Self::Exited(status) => write!(f, "exited with status {status}"),
             Self::Signalled(signal) => write!(f, "killed by signal {signal}"),
             Self::TimedOut => f.write_str("timed out and was terminated"),
-            Self::NotStarted(why) => write!(f, "could not be started: {why}"),
+            Self::NotStarted(reason) => write!(f, "could not be started: {reason}"),
         }
     }
 }
@@ -118,7 +119,6 @@ pub enum OnParentExit {
 pub struct NotStarted {
     /// The reason and a hint.
     pub reason: String,
-    /// The kind of reason.
     pub obstacle: Obstacle,
 }
 
@@ -127,10 +127,10 @@ pub struct NotStarted {
 pub enum Obstacle {
     /// This machine is out of descriptors, processes or memory: the program is not the cause.
     Shortage,
-    /// Somebody has its file open for writing.
+    /// A process has the file open for writing.
     BeingWritten,
-    /// Its user may not execute it or reach it (`chmod -x`, `chmod 700`, a mount with `noexec`), or it is gone, or its
-    /// interpreter is, or it is unsafe for root.
+    /// Its user may not execute or reach it (`chmod -x`, `chmod 700`, a `noexec` mount), the file or its interpreter is
+    /// missing, or it is unsafe to run as root.
     Unrunnable,
     /// Anything else.
     Other,
@@ -164,7 +164,7 @@ impl ScriptCommand {
     ) -> Result<Child, NotStarted> {
         // As usual, a file without a line such as `#!/bin/sh` is run by the shell.
         let mut start = Command::new(&self.program).args(&self.args).shell_fallback().gives_way();
-        // With it `runc` and `podman` wait until the container that they start says that it is ready: most never do.
+        // With this variable, `runc` and `podman` wait for the container to report readiness, which most never do.
         start = start.env_remove("NOTIFY_SOCKET");
         if let Some(name) = &self.name {
             start = start.name(name);
@@ -181,10 +181,10 @@ impl ScriptCommand {
         let examined = if self.is_guarded { guard::examine(&self.program) } else { Ok(()) };
         let examined = examined.map_err(|source| SpawnError { step: Step::Execute, source });
         let started = examined.and_then(|()| match on_parent_exit {
-            OnParentExit::Continue => start.spawn_aside(),
+            OnParentExit::Continue => start.spawn_nonblocking(),
             OnParentExit::Terminate => match Lifeline::new() {
-                Ok(lifeline) => lifeline.spawn_aside(start),
-                Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_aside(),
+                Ok(lifeline) => lifeline.spawn_nonblocking(start),
+                Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_nonblocking(),
             },
         });
         started.or_else(|error| match &self.link {
@@ -192,7 +192,7 @@ impl ScriptCommand {
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
             }
-            _ => Err(NotStarted { reason: explain(self, &error), obstacle: obstacle(&error) }),
+            _ => Err(NotStarted { reason: explain(self, &error), obstacle: failure_kind(&error) }),
         })
     }
 }
@@ -223,7 +223,7 @@ pub fn reap(mut script: Child) -> Outcome {
     }
 }
 
-fn obstacle(error: &SpawnError) -> Obstacle {
+fn failure_kind(error: &SpawnError) -> Obstacle {
     match (&error.step, error.source.raw_os_error().map(Errno::from_raw)) {
         _ if is_shortage(&error.source) => Obstacle::Shortage,
         (_, Some(Errno::ETXTBSY)) => Obstacle::BeingWritten,

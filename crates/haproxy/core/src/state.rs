@@ -13,7 +13,7 @@ pub mod health;
 pub(crate) mod index;
 pub mod latencies;
 mod listener;
-pub mod log;
+mod log_backends;
 pub(crate) mod outage;
 pub mod overrides;
 pub(crate) mod phases;
@@ -53,6 +53,7 @@ use self::phases::{Features, Phases};
 use self::slot::Waiter;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
+use crate::logger::{Logger, level};
 use crate::pool::idle::IdlePool;
 
 pub use self::counters::{CountedSession, Counters, Rate, Times, count};
@@ -68,7 +69,6 @@ pub struct Generation {
     pub id: u64,
     /// The last generation for which the files were read. Later ones result from commands and have the same rules.
     pub loaded_id: u64,
-    /// The configuration.
     pub config: Arc<Config>,
     /// The configuration as loaded, before commands changed it.
     pub loaded_config: Arc<Config>,
@@ -99,18 +99,17 @@ pub struct Generation {
 }
 
 impl Generation {
-    /// The logger of the process.
-    pub fn logger(&self) -> &crate::state::log::Logger {
+    pub fn logger(&self) -> &Logger {
         &self.process.logger
     }
 
     /// Logs that a frontend was paused or resumed, to standard error and to its log targets.
     pub fn log_pause(&self, front: &ProxyState, paused: bool) {
-        let done = if paused { "Paused" } else { "Resumed" };
-        let what = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
-        let text = format!("{done} {what} {}.", front.config.name);
-        ::log::warn!("{text}");
-        self.logger().event(&front.config.logs, crate::state::log::level::WARNING, &text);
+        let action = if paused { "Paused" } else { "Resumed" };
+        let section = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
+        let text = format!("{action} {section} {}.", front.config.name);
+        log::warn!("{text}");
+        self.logger().event(&front.config.logs, level::WARNING, &text);
     }
 
     /// An environment variable, after `setenv` and related directives.
@@ -153,7 +152,6 @@ impl Generation {
         Some((backend, backend.server(name)?))
     }
 
-    /// All servers.
     pub fn servers(&self) -> impl Iterator<Item = &Arc<ServerState>> {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
@@ -234,7 +232,7 @@ pub struct Process {
     pub rate_limits: [AtomicU32; 3],
 
     /// The logger for all log lines.
-    pub logger: crate::state::log::Logger,
+    pub logger: Logger,
     /// `None`: the process has no control plane, as in tests of the request path.
     pub control: Option<&'static dyn ControlPlane>,
     /// The state of optional features and of the control plane.
@@ -318,7 +316,7 @@ impl Process {
     pub fn activate(&self, generation: &Arc<Generation>) {
         let before = std::mem::replace(&mut *lock(&self.current.1), Arc::downgrade(generation));
         self.current.0.store(generation.id, Ordering::Release);
-        self.logger.use_backends(generation, before.upgrade().as_deref());
+        generation.register_log_backends(before.upgrade().as_deref());
         self.availability_changed();
     }
 
@@ -364,11 +362,8 @@ pub type Waiters = HashMap<Ticket, Waiter>;
 /// connection is marked as draining after a reload.
 #[derive(Debug)]
 pub struct ProxyLabel {
-    /// The proxy's name.
     pub name: Arc<str>,
-    /// The proxy's numeric id.
     pub id: u32,
-    /// The proxy's mode.
     pub mode: Mode,
     /// The frontend's counters.
     pub(crate) counters: Arc<Counters>,
@@ -377,7 +372,6 @@ pub struct ProxyLabel {
 /// The runtime state of a proxy.
 #[derive(Debug)]
 pub struct ProxyState {
-    /// The proxy's configuration.
     pub config: Arc<Proxy>,
     /// A small part of the configuration, for holders that must not keep its lists and certificates in memory.
     pub(crate) label: Arc<ProxyLabel>,
@@ -436,7 +430,6 @@ pub enum Resolution {
 /// The runtime state of a server.
 #[derive(Debug)]
 pub struct ServerState {
-    /// The server's configuration.
     pub config: Arc<Server>,
     /// The latest results of its health check and agent. Kept across a reload if address and check are unchanged.
     pub checks: Arc<crate::state::health::record::Record>,
@@ -475,7 +468,6 @@ impl ProxyState {
         Arc::as_ptr(&self.back).addr()
     }
 
-    /// The server with this name.
     pub fn server(&self, name: &str) -> Option<&ServerState> {
         Some(&self.servers[self.server_index(name)?])
     }
@@ -547,7 +539,6 @@ impl ServerState {
         Arc::as_ptr(&self.counters).addr()
     }
 
-    /// The current address.
     pub fn address(&self) -> Option<SocketAddr> {
         *self.address.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -565,7 +556,7 @@ impl ServerState {
         self.address().map_or_else(|| self.last_port.load(Ordering::Relaxed), |at| at.port())
     }
 
-    /// The port for purposes of telling servers apart. If the client's destination port is used, this is the configured
+    /// The port that distinguishes servers. If the client's destination port is used, this is the configured
     /// offset (`:+1`).
     pub fn port_or_offset(&self) -> i32 {
         match (self.port(), self.config.address.port) {
@@ -616,7 +607,7 @@ impl Drop for StopBlocker {
     }
 }
 
-/// The current time, in the type that `balance` uses.
+/// The current time, in the type that `proxy_select` uses.
 pub fn time() -> proxy_select::Time {
     proxy_select::Time::from_millis(clock::now())
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::format::Format;
+use crate::termination::{Cause, CookieStates, Termination};
 use crate::trace_context::TraceContext;
 use crate::users::Checks;
 
@@ -88,8 +89,10 @@ pub struct Record {
     pub request_cookie: Option<Vec<u8>>,
     /// `%CS`: the captured response cookie.
     pub response_cookie: Option<Vec<u8>>,
-    /// `%ts` (two letters) and `%tsc` (four).
-    pub termination: [u8; 4],
+    /// `%ts`
+    pub termination: Termination,
+    /// The last two letters of `%tsc`.
+    pub cookie_states: CookieStates,
     /// `%ac/%fc/%bc/%sc`: connections of the process, the frontend, the backend, the server.
     pub connections: [u32; 4],
     /// `%rc`
@@ -138,10 +141,10 @@ impl Record {
 
     /// Whether there was an error, so that it is logged despite `option dontlog-normal`.
     pub fn has_failed(&self) -> bool {
-        let cause = self.termination[0];
+        let cause = self.termination.cause;
         self.redispatched
-            || !matches!(cause, b'-' | b'L')
-            || (cause == b'-' && self.retries > 0)
+            || !matches!(cause, Cause::Normal | Cause::LocalResponse)
+            || (cause == Cause::Normal && self.retries > 0)
             || self.status >= 500
     }
 
@@ -194,7 +197,8 @@ impl Record {
             bytes_uploaded: 0,
             request_cookie: None,
             response_cookie: None,
-            termination: *b"----",
+            termination: Termination::default(),
+            cookie_states: CookieStates::default(),
             connections: [0; 4],
             retries: 0,
             redispatched: false,

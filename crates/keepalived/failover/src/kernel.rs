@@ -4,69 +4,75 @@
 //! | what | where |
 //! |---|---|
 //! | the mirror of the kernel's state | here |
-//! | the desired state of each owner, and its difference from the kernel | `holdings` |
+//! | what a configuration gives to an owner | `object_set` |
+//! | the desired state of each owner, and its difference from the kernel | `desired` |
 //! | requests and responses | `sending` |
 //! | pending changes and their retries | `goals` |
 //! | restoring objects that other programs or the kernel remove | `repair` |
 //! | who added an object | `ownership` |
-//! | which address of a subnet is the first | `order` |
+//! | which address of a subnet is primary | `order` |
 //! | IPv6 addresses that failed duplicate address detection | `dad` |
 //! | which hops of a route can be used | `hops` |
-//! | comparing objects | `form` |
+//! | comparing objects | `object` |
+//! | formatting objects | `text` |
 
 mod addresses;
 mod dad;
-mod form;
+mod desired;
 mod goals;
-mod holdings;
 mod hops;
+mod object;
+mod object_set;
 mod order;
 mod ownership;
 mod repair;
 mod sending;
 #[cfg(test)]
 mod tests;
+pub(crate) mod text;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use netlink::{Kernel, KernelError, Link};
+use netlink::{Address, AddressFlags, Kernel, KernelError, Link, LinkKind};
 use vrrp::{RouterId, Time};
 
 use self::addresses::Addresses;
-use self::form::Key;
+use self::desired::Slot;
 pub(crate) use self::goals::Goal;
 use self::goals::Goals;
-use self::holdings::Slot;
+pub(crate) use self::hops::is_link_local;
+use self::object::Key;
+pub(crate) use self::object_set::{ObjectKind, ObjectSet};
 use self::order::Subnet;
 use self::repair::Disrupted;
 pub(crate) use self::repair::{Budget, HopInterfaces};
 use self::sending::{Job, Removal};
 
-/// Who holds addresses, routes and rules.
+/// The holder of a set of addresses, routes and rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Owner {
     /// Held from start to stop.
     Static,
-    /// What the routers are told of (`announce_instance`).
+    /// The addresses of `announce_instance` blocks that are announced.
     Announced,
     /// Held while the router is MASTER.
     Router(RouterId),
 }
 
-/// Something to tell.
+/// An event to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KernelNotice {
     /// The kernel refused a request; it is retried.
     Refused { owner: Owner, text: String, error: String },
     /// A request that was refused before has succeeded.
-    Set { owner: Owner, text: String },
-    /// A held IPv6 address had failed duplicate address detection, and was set anew.
+    Added { owner: Owner, text: String },
+    /// A held IPv6 address failed duplicate address detection, and was added again.
     Duplicate { owner: Owner, ip: IpAddr },
     /// A removal failed; it is retried.
-    Stays { owner: Owner, text: String, error: String },
-    /// Another program removed something of ours; it is restored at once, or later if rate-limited
-    /// (`slowed`). `by`: the process that did it, if the kernel tells.
+    RemovalFailed { owner: Owner, text: String, error: String },
+    /// Another program removed one of our objects; it is restored at once, or later if rate-limited (`slowed`). `by`:
+    /// the netlink port of that program, if the kernel reports it.
     Removed { owner: Owner, text: String, times: u32, slowed: bool, by: Option<u32> },
 }
 
@@ -75,10 +81,10 @@ pub(crate) struct KernelState {
     kernel: Box<dyn Kernel>,
     links: HashMap<u32, Link>,
     names: HashMap<String, u32>,
-    /// Names that the configuration gives to interfaces of ours, and that other interfaces have.
+    /// Names that the configuration gives to our interfaces, but that foreign interfaces have.
     foreign: HashSet<String>,
     addresses: Addresses,
-    /// In order, static objects first: that decides which address begins a subnet, and which of two routes is used.
+    /// Ordered, static objects first: that decides a subnet's primary address, and which of two routes is used.
     slots: BTreeMap<Owner, Slot>,
     /// Held objects by key, with their owners.
     held: HashMap<Key, Vec<(Owner, usize)>>,
@@ -89,11 +95,11 @@ pub(crate) struct KernelState {
     removals: BTreeMap<u64, Removal>,
     last_removal: u64,
     goals: Goals,
-    /// An owner that holds has got other objects since the last batch.
+    /// The objects of a holding owner were redefined since the last batch.
     redefined: bool,
-    /// The result of [`Self::addresses_to_close`] may have changed.
+    /// The result of [`Self::blocked_addresses`] may have changed.
     moved: bool,
-    /// It may have lost some, which can wait for the last batch.
+    /// That result may have lost addresses, which can wait for the last batch.
     left: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
@@ -101,40 +107,37 @@ pub(crate) struct KernelState {
     hops_changed: bool,
     /// Changes that may have removed routes implicitly.
     disrupted: BTreeSet<Disrupted>,
-    /// Interfaces on which an address of the machine stands behind one of ours.
-    overtaken: BTreeSet<u32>,
-    /// The machine's own addresses that are the first of their subnets, or were so before they went.
-    first: HashMap<Subnet, IpAddr>,
-    /// Addresses that we are about to remove, and that are the first of their subnets.
-    first_leaving: HashMap<Subnet, IpAddr>,
-    /// Subnets that have lost their first address while a VMAC of the interface kept one.
+    /// Interfaces on which an address of the machine is secondary to one of ours.
+    misordered: BTreeSet<u32>,
+    /// The machine's own primary addresses, including removed ones.
+    primaries: HashMap<Subnet, IpAddr>,
+    /// Primary addresses that we are about to remove.
+    leaving_primaries: HashMap<Subnet, IpAddr>,
+    /// Subnets that lost their primary address while a VMAC of the interface kept one.
     left_to_vmacs: HashSet<Subnet>,
     /// IPv6 addresses that have failed duplicate address detection. Some may be gone since.
-    duplicates: HashMap<Key, netlink::Address>,
+    duplicates: HashMap<Key, Address>,
     /// A router may hold one of these now.
     check_duplicates: bool,
     /// A change that may allow failed requests to succeed.
     retry_now: bool,
     /// Our own removals whose netlink notification is still expected: number and time.
     own_removals: HashMap<Key, (u32, Time)>,
-    told: Vec<KernelNotice>,
-    /// See [`Self::lost_addresses`].
+    notices: Vec<KernelNotice>,
+    /// See [`Self::take_lost_addresses`].
     lost: Vec<(Owner, IpAddr)>,
     /// Whether the kernel stores who added an address (`IFA_PROTO`).
     marks: bool,
-    /// Unmarked objects that an earlier process added; `None` if there was none.
-    inherited: Option<HashSet<String>>,
+    /// Unmarked objects that an earlier process added.
+    inherited: HashSet<String>,
     unmarked_changed: bool,
     /// The interfaces that the kernel had chosen for the routes of an earlier process.
-    inherited_ways: HopInterfaces,
-    ways_changed: bool,
+    inherited_hops: HopInterfaces,
+    chosen_changed: bool,
 }
 
 impl KernelState {
     /// Reads links and addresses.
-    ///
-    /// # Errors
-    /// A netlink dump failed.
     pub(crate) fn new(mut kernel: Box<dyn Kernel>) -> Result<Self, KernelError> {
         let links = kernel.links()?;
         let addresses = kernel.addresses()?;
@@ -157,21 +160,21 @@ impl KernelState {
             renamed: false,
             hops_changed: false,
             disrupted: BTreeSet::new(),
-            overtaken: BTreeSet::new(),
-            first: HashMap::new(),
-            first_leaving: HashMap::new(),
+            misordered: BTreeSet::new(),
+            primaries: HashMap::new(),
+            leaving_primaries: HashMap::new(),
             left_to_vmacs: HashSet::new(),
             duplicates: HashMap::new(),
             check_duplicates: false,
             retry_now: false,
             own_removals: HashMap::new(),
-            told: Vec::new(),
+            notices: Vec::new(),
             lost: Vec::new(),
             marks: false,
-            inherited: None,
+            inherited: HashSet::new(),
             unmarked_changed: false,
-            inherited_ways: HopInterfaces::new(),
-            ways_changed: false,
+            inherited_hops: HopInterfaces::new(),
+            chosen_changed: false,
         };
         for link in links {
             out.link_changed(link);
@@ -189,37 +192,41 @@ impl KernelState {
         &mut *self.kernel
     }
 
-    /// The index of an interface.
     pub(crate) fn index_of(&self, name: &str) -> Option<u32> {
         self.names.get(name).copied().filter(|_| !self.foreign.contains(name))
     }
 
-    /// Sets the names that stand for no interface, because another one than ours has them: no address of ours may
-    /// get there.
+    /// Sets the names of foreign interfaces, which lookups ignore so that none of our addresses is added there.
     pub(crate) fn set_foreign(&mut self, names: HashSet<String>) {
         self.foreign = names;
     }
 
-    /// All interfaces.
     pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
         self.links.values()
     }
 
-    /// An interface by name.
     pub(crate) fn link(&self, name: &str) -> Option<&Link> {
         self.links.get(&self.index_of(name)?)
     }
 
-    /// An interface by index.
     pub(crate) fn link_at(&self, index: u32) -> Option<&Link> {
         self.links.get(&index)
     }
 
-    /// Reads these interfaces, which we have just created. Others are left to the monitor: a change that was
-    /// known before its event would be no news, and nobody would act on it.
-    ///
-    /// # Errors
-    /// The kernel did not answer.
+    /// Whether an interface exists, is up and has a carrier.
+    pub(crate) fn is_running(&self, name: &str) -> bool {
+        self.link(name).is_some_and(Link::is_running)
+    }
+
+    /// The interfaces whose hardware addresses neighbours may have cached for the addresses of a link. Replies from a
+    /// VMAC's address leave through its parent, whose ARP requests name that address as their sender.
+    pub(crate) fn arp_links<'k>(&'k self, link: &'k Link) -> impl Iterator<Item = &'k Link> {
+        let parent = link.parent.filter(|_| link.kind == LinkKind::Macvlan);
+        std::iter::once(link).chain(parent.and_then(|index| self.link_at(index)))
+    }
+
+    /// Reads these interfaces, which we have just created. Others are left to the monitor: if a change were known
+    /// before its event, the event would look redundant and be ignored.
     pub(crate) fn read_links(&mut self, names: &[&str]) -> Result<(), KernelError> {
         for name in names {
             if let Some(link) = self.kernel.link(name)? {
@@ -230,10 +237,7 @@ impl KernelState {
     }
 
     /// The addresses of an interface, in the kernel's order.
-    pub(crate) fn addresses_of(
-        &self,
-        name: &str,
-    ) -> impl Iterator<Item = &netlink::Address> + Clone {
+    pub(crate) fn addresses_of(&self, name: &str) -> impl Iterator<Item = &Address> + Clone {
         self.index_of(name).into_iter().flat_map(|index| self.addresses.of(index))
     }
 
@@ -242,18 +246,17 @@ impl KernelState {
         self.addresses.has(ip)
     }
 
-    /// Whether the kernel takes packets for this address that arrive on `interface`. It does not before duplicate address
-    /// detection has succeeded, nor for an address of another VRF.
+    /// Whether the kernel accepts packets for this address that arrive on `interface`. It does not before duplicate
+    /// address detection has succeeded, nor for an address of another VRF.
     pub(crate) fn receives_at(&self, ip: IpAddr, interface: Option<&str>) -> bool {
-        use netlink::AddressFlags;
         let vrf = interface.and_then(|name| self.table_of(self.index_of(name)?));
-        let is_ready = |it: &netlink::Address| {
+        let is_ready = |it: &Address| {
             !it.flags.contains(AddressFlags::TENTATIVE)
                 || it.flags.contains(AddressFlags::OPTIMISTIC)
         };
         // With the kernel's usual rules, an address outside all VRFs is reached from each.
         let is_reached =
-            |it: &netlink::Address| vrf.zip(self.table_of(it.ifindex)).is_none_or(|(a, b)| a == b);
+            |it: &Address| vrf.zip(self.table_of(it.ifindex)).is_none_or(|(a, b)| a == b);
         self.has_address(ip)
             && (ip.is_ipv4() && vrf.is_none()
                 || self.addresses.anywhere(ip).any(|it| is_ready(it) && is_reached(it)))
@@ -265,9 +268,8 @@ impl KernelState {
         link.vrf_table().or_else(|| self.link_at(link.master?)?.vrf_table())
     }
 
-    /// Whether duplicate address detection for this address is under way. Without a carrier it does not begin.
+    /// Whether duplicate address detection for this address is under way. Without a carrier it does not start.
     pub(crate) fn is_verifying(&self, ip: IpAddr) -> bool {
-        use netlink::AddressFlags;
         let running = self.links.iter().filter(|(_, link)| link.is_running());
         running.flat_map(|(&index, _)| self.addresses.with_any_prefix(index, ip)).any(|it| {
             it.flags.contains(AddressFlags::TENTATIVE)
@@ -280,14 +282,9 @@ impl KernelState {
         self.virtuals.contains(&ip)
     }
 
-    /// Registers virtual addresses.
-    pub(crate) fn note_virtual(&mut self, addresses: impl Iterator<Item = IpAddr>) {
-        self.virtuals.extend(addresses);
-    }
-
-    /// Clears the virtual addresses before a new configuration registers its own.
-    pub(crate) fn clear_virtual(&mut self) {
-        self.virtuals.clear();
+    /// Replaces the virtual addresses with those of a new configuration.
+    pub(crate) fn set_virtual(&mut self, addresses: impl Iterator<Item = IpAddr>) {
+        self.virtuals = addresses.collect();
     }
 
     /// A link was added or changed. Returns its previous name if it was renamed.
@@ -319,7 +316,7 @@ impl KernelState {
         self.renamed = true;
         self.disrupted.insert(Disrupted::link(index, &self.addresses));
         self.addresses.remove_link(index);
-        self.first.retain(|(ifindex, ..), _| *ifindex != index);
+        self.primaries.retain(|(ifindex, ..), _| *ifindex != index);
         self.left_to_vmacs.retain(|(ifindex, ..)| *ifindex != index);
         self.own_removals.retain(|key, _| !matches!(key, Key::Address(i, ..) if *i == index));
         for slot in self.slots.values_mut() {
@@ -329,10 +326,10 @@ impl KernelState {
     }
 
     /// An address was added.
-    pub(crate) fn address_added(&mut self, address: netlink::Address, now: Time) {
+    pub(crate) fn address_added(&mut self, address: Address, now: Time) {
         self.retry_now = true;
         self.marks |= address.proto != 0;
-        // We have removed it since: the notification of that follows.
+        // We have removed it since, and that notification follows.
         if self.expects_removal(Key::of_address(&address), now) {
             return;
         }
@@ -340,15 +337,15 @@ impl KernelState {
         if address.ip.is_ipv6() && !self.held.is_empty() && self.addresses.get(&address).is_none() {
             self.disrupted.insert(Disrupted::Subnets);
         }
-        let relieves_virtual = self.relieves_virtual(&address);
+        let replaces_virtual = self.replaces_virtual(&address);
         self.addresses.insert(address.clone());
-        if relieves_virtual {
+        if replaces_virtual {
             self.claim_virtual_addresses();
         }
         self.mark_seen(&address);
         self.note_order(&address);
         self.note_dad(&address);
-        self.let_the_parent_first(&address, now);
+        self.move_vmacs_behind_parent(&address, now);
     }
 
     /// A route was added: failed requests may succeed now.
@@ -362,30 +359,27 @@ impl KernelState {
         self.retry_now = true;
     }
 
-    /// Dumps links and addresses again after netlink events were lost, and restores what is
-    /// missing.
-    ///
-    /// # Errors
-    /// A netlink dump failed.
-    pub(crate) fn read_again(&mut self, now: Time) -> Result<(), KernelError> {
+    /// Dumps links and addresses again after netlink events were lost, and restores what is missing.
+    pub(crate) fn resync(&mut self, now: Time) -> Result<(), KernelError> {
         // Notifications of our own removals may have been lost.
         self.own_removals.clear();
         let links = self.kernel.links()?;
         let addresses = self.kernel.addresses()?;
-        let there: HashSet<u32> = links.iter().map(|link| link.index).collect();
-        let gone: Vec<u32> = self.links.keys().filter(|i| !there.contains(i)).copied().collect();
+        let existing: HashSet<u32> = links.iter().map(|link| link.index).collect();
+        let gone: Vec<u32> = self.links.keys().filter(|i| !existing.contains(i)).copied().collect();
         for index in gone {
             self.link_removed(index);
         }
         for link in links {
             self.link_changed(link);
         }
-        let there: HashSet<_> = addresses.iter().map(|a| (a.ifindex, a.ip, a.prefix_len)).collect();
+        let existing: HashSet<_> =
+            addresses.iter().map(|a| (a.ifindex, a.ip, a.prefix_len)).collect();
         // An IPv6 address that we have added is not known before its event, which may be among the lost ones.
         let held = self.slots.keys().flat_map(|&owner| self.held_addresses(owner));
-        let unheard = held.filter(|a| a.ip.is_ipv6() && self.addresses.get(a).is_none());
-        let lost: Vec<_> = (self.addresses.all().chain(unheard))
-            .filter(|a| !there.contains(&(a.ifindex, a.ip, a.prefix_len)))
+        let unconfirmed = held.filter(|a| a.ip.is_ipv6() && self.addresses.get(a).is_none());
+        let lost: Vec<_> = (self.addresses.all().chain(unconfirmed))
+            .filter(|a| !existing.contains(&(a.ifindex, a.ip, a.prefix_len)))
             .cloned()
             .collect();
         self.addresses = Addresses::default();
@@ -399,8 +393,14 @@ impl KernelState {
         Ok(())
     }
 
-    /// Events since the last call.
-    pub(crate) fn told(&mut self) -> Vec<KernelNotice> {
-        std::mem::take(&mut self.told)
+    pub(crate) fn take_notices(&mut self) -> Vec<KernelNotice> {
+        std::mem::take(&mut self.notices)
     }
+}
+
+/// Whether an interface is attached where one created on `parent` would be.
+pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
+    // A macvlan that is created on a macvlan, as in a container, is attached to the parent of that macvlan.
+    let lower = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
+    link.parent == lower
 }

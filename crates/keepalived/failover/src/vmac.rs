@@ -6,25 +6,27 @@ mod names;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use keepalived_conf::model::Model;
 use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request};
-use vrrp::RouterId;
+use vrrp::{RouterId, Time};
 use wire::Family;
 
 pub use self::names::with_kept_names;
 use self::wanted::Device;
-pub(crate) use self::wanted::{is_on, wanted};
-use crate::kernel::{KernelState, Owner};
+pub(crate) use self::wanted::wanted;
+use crate::kernel::{KernelState, Owner, is_on};
 
 /// `disable_local_igmp`
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
 /// The kernel uses the maximum of this and an interface's own `rp_filter`.
 const ALL_FILTER: &str = "net/ipv4/conf/all/rp_filter";
-/// Settings that the interface below a VMAC of IPv4 needs.
-const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
+/// Settings that the parent of an IPv4 VMAC needs.
+const PARENT_SETTINGS: [&str; 2] = ["arp_ignore", "arp_filter"];
+/// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
+const SYSCTL_RUN: Duration = Duration::from_millis(250);
 
-/// A change of a kernel setting.
 #[derive(Clone, Debug)]
 struct Setting {
     key: String,
@@ -33,70 +35,97 @@ struct Setting {
     restore: bool,
 }
 
+/// The fields of [`Devices`] that the next process needs, to remove interfaces and restore settings.
+#[derive(Debug, Default)]
+pub(crate) struct SavedDevices {
+    pub(crate) interfaces: Vec<String>,
+    pub(crate) sysctls: Vec<(String, String)>,
+    pub(crate) replaced_filter: Option<u32>,
+    pub(crate) refused_ipv6: BTreeMap<String, String>,
+}
+
 /// The interfaces that we created.
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
     created: BTreeSet<String>,
-    /// Those on which this process has switched IPv6 on, each with the interface below.
-    with_ipv6: HashMap<String, ipv6::Below>,
-    /// Those on which it stays off, with what to tell: the kernel refuses, or the interface below has lost it too.
-    pub(crate) refused_ipv6: BTreeMap<String, String>,
+    /// The interfaces on which this process has enabled IPv6, each with its parent.
+    with_ipv6: HashMap<String, ipv6::Parent>,
+    /// Those on which IPv6 stays off, with the error message: the kernel refuses, or the parent has lost it too.
+    refused_ipv6: BTreeMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
-    /// The highest `all/rp_filter` that we have spread, and that somebody has replaced since.
-    pub(crate) replaced_filter: Option<u32>,
-    /// Settings that have failed for want of descriptors or memory.
+    /// The highest `all/rp_filter` that we copied to other interfaces and that another program has replaced since.
+    replaced_filter: Option<u32>,
+    /// Settings that failed for lack of descriptors or memory.
     postponed: Vec<Setting>,
+    /// When [`Self::check_settings`] is due.
+    check_at: Option<Time>,
     /// Failures to create or remove interfaces.
-    troubles: Vec<String>,
+    errors: Vec<String>,
     /// Whether `disable_local_igmp` is applied.
     is_igmp_off: bool,
-    /// The VMACs that ignore announcements, each with the router that waits for a successor; `None` if that was in an
+    /// The VMACs that ignore gratuitous ARP, each with the router that waits for a successor; `None` if that was in an
     /// earlier process.
-    deaf: HashMap<String, Option<RouterId>>,
+    ignoring_garp: HashMap<String, Option<RouterId>>,
 }
 
 impl Devices {
-    /// Takes over what an earlier process has created, and the settings that it changed.
-    pub(crate) fn inherit(&mut self, created: &[String], changed: Vec<(String, String)>) {
-        self.created = created.iter().cloned().collect();
-        self.is_igmp_off = changed.iter().any(|(key, _)| key == LOCAL_IGMP);
-        self.changed = changed;
+    /// Takes over the interfaces that an earlier process created, and the settings that it changed.
+    pub(crate) fn resume(saved: SavedDevices) -> Self {
+        let SavedDevices { interfaces, sysctls, replaced_filter, refused_ipv6 } = saved;
+        Self {
+            created: interfaces.into_iter().collect(),
+            is_igmp_off: sysctls.iter().any(|(key, _)| key == LOCAL_IGMP),
+            changed: sysctls,
+            replaced_filter,
+            refused_ipv6,
+            ..Self::default()
+        }
     }
 
-    /// An interface has appeared. One that is back from another namespace still has its VMACs, but neither its settings
-    /// nor their MACs and groups in its filters. So they are made anew.
+    pub(crate) fn save(&self) -> SavedDevices {
+        SavedDevices {
+            interfaces: self.names(),
+            sysctls: self.changed.clone(),
+            replaced_filter: self.replaced_filter,
+            refused_ipv6: self.refused_ipv6.clone(),
+        }
+    }
+
+    /// Records a new interface. One that returns from another namespace still has its VMACs, but has lost its settings
+    /// and their MAC and group filters, so the VMACs are recreated.
     pub(crate) fn note_appeared(&mut self, index: u32) {
         self.appeared.insert(index);
     }
 
-    /// Lets the VMACs that we have made keep their generated names in a new configuration.
+    /// Lets the VMACs that we created keep their generated names in a new configuration.
     pub(crate) fn keep_names(&self, model: &mut Model, kernel: &KernelState) {
-        let made: Vec<&str> = self.created.iter().map(String::as_str).collect();
+        let managed: Vec<&str> = self.created.iter().map(String::as_str).collect();
         let is = |device: &Device<'_>, name: &str| {
             let links = kernel.link(name).zip(kernel.link(device.parent));
             links.is_some_and(|(link, parent)| device.is(link, parent))
         };
-        let names = names::kept(model, &made, is);
+        let names = names::kept(model, &managed, is);
         names::change(model, &names);
     }
 
-    /// Prepares for a new configuration. An interface of ours gets another name where somebody else's has the
-    /// configured one; what a killed process left in the place of a VMAC goes.
-    pub(crate) fn settle(&mut self, model: &mut Model, kernel: &mut KernelState) {
+    /// Prepares for a new configuration. An interface gets another name if a foreign one has the configured name, and
+    /// leftover VMACs of a killed process are removed.
+    pub(crate) fn prepare(&mut self, model: &mut Model, kernel: &mut KernelState) {
         kernel.set_foreign(HashSet::new());
         self.keep_names(model, kernel);
         let devices = wanted(model);
-        let is_left = |link: &&Link| {
+        let is_leftover = |link: &&Link| {
             let blocks = |device: &Device<'_>| {
                 let parent = kernel.link(device.parent);
                 parent.is_some_and(|parent| device.is_blocked_by(link, parent, &devices))
             };
-            !self.made(&link.name) && devices.iter().any(blocks)
+            !self.is_managed(&link.name) && devices.iter().any(blocks)
         };
-        let left: Vec<String> = kernel.links().filter(is_left).map(|it| it.name.clone()).collect();
+        let left: Vec<String> =
+            kernel.links().filter(is_leftover).map(|it| it.name.clone()).collect();
         for name in &left {
             log::warn!(
                 "removing {name}: its MAC address and parent interface show that it is a leftover VMAC"
@@ -106,7 +135,7 @@ impl Devices {
         let is_foreign = |device: &Device<'_>, name: &str| {
             kernel.link(name).is_some_and(|link| !self.owns(device, link, kernel))
         };
-        let names = names::instead(&devices, is_foreign);
+        let names = names::replace_taken(&devices, is_foreign);
         for (old, new) in &names {
             log::warn!(
                 "the interface name {old} is in use: the virtual router's interface is named {new}"
@@ -115,26 +144,25 @@ impl Devices {
         names::change(model, &names);
     }
 
-    /// Whether an interface is ours, to be used or replaced: it is as the configuration says, or we made it.
+    /// Whether we may use or replace an interface: it matches the configuration, or we created it.
     fn owns(&self, device: &Device<'_>, link: &Link, kernel: &KernelState) -> bool {
         let is_upper = matches!(link.kind, LinkKind::Macvlan | LinkKind::Ipvlan);
-        is_upper && self.made(&link.name)
+        is_upper && self.is_managed(&link.name)
             || kernel.link(device.parent).is_some_and(|parent| device.is(link, parent))
     }
 
-    /// Creates configured interfaces that are missing and whose parent exists. `false` if the
-    /// kernel refuses.
+    /// Creates configured interfaces that are missing and whose parent exists. `false` if the kernel refuses.
     pub(crate) fn create(&mut self, model: &Model, kernel: &mut KernelState) -> bool {
         self.local_igmp(model.global.disable_local_igmp);
-        let before = std::mem::take(&mut self.troubles);
+        let before = std::mem::take(&mut self.errors);
         kernel.set_foreign(HashSet::new());
         let mut created = Vec::new();
         let devices = wanted(model);
         for device in &devices {
-            match self.provide(device, &devices, kernel) {
+            match self.ensure(device, &devices, kernel) {
                 Ok(is_new) => created.extend(is_new.then_some(device.name)),
                 Err(error) => {
-                    self.troubles.push(format!("{} on {}: {error}", device.name, device.parent));
+                    self.errors.push(format!("{} on {}: {error}", device.name, device.parent));
                 }
             }
         }
@@ -143,46 +171,48 @@ impl Devices {
         if !created.is_empty()
             && let Err(error) = kernel.read_links(&created)
         {
-            self.troubles.push(format!("netlink: {error}"));
+            self.errors.push(format!("netlink: {error}"));
         }
         let is_foreign = |device: &&Device<'_>| {
             let parent = kernel.link(device.parent);
-            let is_it = |link| parent.is_some_and(|parent| device.is(link, parent));
-            kernel.link(device.name).is_some_and(|link| !is_it(link))
+            let is_match = |link| parent.is_some_and(|parent| device.is(link, parent));
+            kernel.link(device.name).is_some_and(|link| !is_match(link))
         };
         let foreign = devices.iter().filter(is_foreign).map(|device| device.name.to_owned());
         let foreign = foreign.collect();
         kernel.set_foreign(foreign);
-        for trouble in self.troubles.iter().filter(|trouble| !before.contains(trouble)) {
-            log::warn!("{trouble}");
+        for error in self.errors.iter().filter(|error| !before.contains(error)) {
+            log::warn!("{error}");
         }
-        self.troubles.is_empty()
+        self.errors.is_empty()
     }
 
     /// Creates an interface if it is missing and can exist. Returns whether it did.
-    fn provide(
+    fn ensure(
         &mut self,
         device: &Device<'_>,
         wanted: &[Device<'_>],
         kernel: &mut KernelState,
     ) -> Result<bool, String> {
-        // It may have gone with its parent. If we die while we make the next one, that must not pass for complete.
+        // It may have been removed with its parent. If we crash while recreating it, it must not count as complete.
         if kernel.link(device.name).is_none() {
             self.created.remove(device.name);
         }
         let Some(parent) = kernel.link(device.parent).cloned() else { return Ok(false) };
         let master = parent.master.and_then(|index| kernel.link_at(index));
         let vrf = master.filter(|it| it.vrf_table().is_some()).map(|it| it.index);
-        if let Some(there) = kernel.link(device.name) {
-            if !self.owns(device, there, kernel) {
+        if let Some(existing) = kernel.link(device.name) {
+            if !self.owns(device, existing, kernel) {
                 self.created.remove(device.name);
                 return Err("the interface name is already in use".to_owned());
             }
-            let is_it = device.is(there, &parent) && there.master == vrf;
-            // One that is off may be half made. If we have completed it, somebody wants it to be off.
-            let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
-            let is_damaged = has_lost_ipv6(there, &parent) || self.appeared.contains(&parent.index);
-            if is_it && is_complete && !is_damaged {
+            let is_match = device.is(existing, &parent) && existing.master == vrf;
+            // One that is down may be incomplete. If we completed it, an administrator has set it down.
+            let is_complete =
+                existing.flags.contains(LinkFlags::UP) || self.is_managed(device.name);
+            let is_damaged =
+                has_lost_ipv6(existing, &parent) || self.appeared.contains(&parent.index);
+            if is_match && is_complete && !is_damaged {
                 self.created.insert(device.name.to_owned());
                 return complete_address(device, kernel).map(|()| false);
             }
@@ -196,11 +226,11 @@ impl Devices {
         }
         self.created.remove(device.name);
         let text = |error: netlink::KernelError| error.to_string();
-        let answer = kernel.kernel().apply(&[device.request(&parent)]).pop();
-        answer.unwrap_or(Ok(())).map_err(text)?;
+        let result = kernel.kernel().apply(&[device.request(&parent)]).pop();
+        result.unwrap_or(Ok(())).map_err(text)?;
         kernel.read_links(&[device.name]).map_err(text)?;
         self.created.insert(device.name.to_owned());
-        self.settings(device, kernel);
+        self.configure(device, kernel);
         let Some(ifindex) = kernel.index_of(device.name) else { return Ok(true) };
         let mut requests = vec![Request::WithoutLinkLocal { ifindex }];
         requests.extend(vrf.map(|master| Request::SetMaster { ifindex, master }));
@@ -208,9 +238,9 @@ impl Devices {
         if let Some(address) = device.address(ifindex) {
             requests.push(Request::AddAddress { address, mode: AddMode::Replace });
         }
-        let answers = kernel.kernel().apply(&requests);
-        for (request, answer) in requests.iter().zip(answers) {
-            let Err(error) = answer else { continue };
+        let results = kernel.kernel().apply(&requests);
+        for (request, result) in requests.iter().zip(results) {
+            let Err(error) = result else { continue };
             if matches!(request, Request::SetLinkUp { .. } | Request::SetMaster { .. }) {
                 // Unusable: it is created again at the next attempt, also if it cannot be removed now.
                 self.created.remove(device.name);
@@ -222,31 +252,30 @@ impl Devices {
         Ok(true)
     }
 
-    /// Failures to create or remove interfaces.
-    pub(crate) fn troubles(&self) -> &[String] {
-        &self.troubles
+    pub(crate) fn errors(&self) -> &[String] {
+        &self.errors
     }
 
-    /// Only a VMAC may answer ARP requests for the addresses on it, and the interface must accept packets with the
+    /// Only a VMAC may reply to ARP requests for the addresses on it, and the interface must accept packets with the
     /// parent's source address.
-    fn settings(&mut self, device: &Device<'_>, kernel: &KernelState) {
+    fn configure(&mut self, device: &Device<'_>, kernel: &KernelState) {
         let Device { name, families, .. } = device;
         let has_ipv6 = families.contains(&Family::V6);
-        // Also without IPv6: who writes `all/disable_ipv6 = 0` switches it on. A BACKUP would get an address and a
-        // route there, and speak from the virtual MAC.
+        // Also without IPv6, because a write of `all/disable_ipv6 = 0` enables it. A BACKUP would get an address and a
+        // route there, and send from the virtual MAC.
         self.set(&format!("net/ipv6/conf/{name}/accept_ra"), "0", false);
         // With IPv6 it sends reports. A VMAC must not do so before `enable_ipv6`.
         let is_off = !has_ipv6 || device.is_vmac();
         self.set(&ipv6::key(name), if is_off { "1" } else { "0" }, false);
         self.with_ipv6.remove(*name);
         self.refused_ipv6.remove(*name);
-        // Also one for IPv6 would answer for the machine's own IPv4 addresses.
+        // Even an IPv6 VMAC would reply to ARP for the machine's own IPv4 addresses.
         self.pin(&format!("net/ipv4/conf/{name}/arp_ignore"), "1");
         if !families.contains(&Family::V4) {
             return;
         }
         self.spread_rp_filter(kernel);
-        // With `arp_filter` it would answer no client to whom the route leads through its parent.
+        // With `arp_filter` it would not reply to clients that are routed through its parent.
         for (key, value) in [
             ("accept_local", "1"),
             ("rp_filter", "0"),
@@ -255,28 +284,28 @@ impl Devices {
         ] {
             self.pin(&format!("net/ipv4/conf/{name}/{key}"), value);
         }
-        self.settings_below(device);
+        self.configure_parent(device);
     }
 
-    /// An interface has got an `rp_filter`: udev applies the lines of `sysctl.d` to each new one, a moment after we have
-    /// set it up. With a strict one ours would drop all clients, because the route to them leads through its parent. A
-    /// loose one is as strict while it has no address: a BACKUP would hear no adverts.
-    pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
-        if self.made(name) && self.unfiltered(model).contains(&name) {
-            self.lift_own_path_filter(name);
+    /// Resets an interface's `rp_filter`: udev applies `sysctl.d` to each new interface just after we have set it up. A
+    /// strict filter would drop all clients, because they are routed through the parent. A loose one is strict while
+    /// the interface has no address, so a BACKUP would receive no adverts.
+    pub(crate) fn reset_rp_filter(&mut self, model: &Model, name: &str) {
+        if self.is_managed(name) && self.unfiltered(model).contains(&name) {
+            self.reset_own_rp_filter(name);
         }
     }
 
-    /// Looks at every `rp_filter` that concerns our interfaces. That of `all` is switched on again by each `sysctl -p` on
-    /// a hardened machine; of the others we may not have been told.
-    pub(crate) fn lift_path_filters(&mut self, model: &Model, kernel: &KernelState) {
+    /// Checks every `rp_filter` that affects our interfaces. On a hardened machine each `sysctl -p` sets that of `all`
+    /// again, and events about the others may have been lost.
+    pub(crate) fn reset_rp_filters(&mut self, model: &Model, kernel: &KernelState) {
         let mut names = self.unfiltered(model);
         names.retain(|name| kernel.link(name).is_some());
         for name in &names {
-            self.lift_own_path_filter(name);
+            self.reset_own_rp_filter(name);
         }
         if let Some(name) = names.first()
-            && let Some(level) = path_filter(ALL_FILTER)
+            && let Some(level) = enabled_rp_filter(ALL_FILTER)
         {
             log::info!(
                 "{name}: another program set all/rp_filter to {level}, which may drop client \
@@ -289,14 +318,15 @@ impl Devices {
 
     /// Those of our interfaces that must have no `rp_filter`.
     fn unfiltered<'m>(&self, model: &'m Model) -> Vec<&'m str> {
-        let suffers = |it: &Device<'_>| self.made(it.name) && it.families.contains(&Family::V4);
-        wanted(model).into_iter().filter(suffers).map(|it| it.name).collect()
+        let is_affected =
+            |it: &Device<'_>| self.is_managed(it.name) && it.families.contains(&Family::V4);
+        wanted(model).into_iter().filter(is_affected).map(|it| it.name).collect()
     }
 
-    fn lift_own_path_filter(&mut self, name: &str) {
+    fn reset_own_rp_filter(&mut self, name: &str) {
         let key = format!("net/ipv4/conf/{name}/rp_filter");
-        // A new interface is told of with the value that it has inherited.
-        if let Some(level) = path_filter(&key) {
+        // The event for a new interface also arrives for an inherited value.
+        if let Some(level) = enabled_rp_filter(&key) {
             log::info!(
                 "{name}: another program set rp_filter to {level}, which may drop client traffic \
                  and adverts: resetting it to 0"
@@ -305,29 +335,29 @@ impl Devices {
         self.pin(&key, "0");
     }
 
-    /// The interface below a VMAC must not answer ARP requests for the addresses on that.
-    fn settings_below(&mut self, device: &Device<'_>) {
+    /// The parent of a VMAC must not reply to ARP requests for the VMAC's addresses.
+    fn configure_parent(&mut self, device: &Device<'_>) {
         if device.is_vmac() && device.families.contains(&Family::V4) {
-            for key in BELOW {
+            for key in PARENT_SETTINGS {
                 self.set(&format!("net/ipv4/conf/{}/{key}", device.parent), "1", true);
             }
         }
     }
 
-    /// The kernel uses the maximum of `all/rp_filter` and an interface's own setting, so ours need 0 in both. All
-    /// other interfaces, also those that come later, get the value of `all` as their own: they go on dropping
-    /// packets with forged sources.
+    /// The kernel uses the maximum of `all/rp_filter` and an interface's own setting, so ours need 0 in both. All other
+    /// interfaces, including future ones, get the value of `all` as their own, so that they still drop packets with
+    /// forged sources.
     fn spread_rp_filter(&mut self, kernel: &KernelState) {
         let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
         let level = |name: &str| sys::sysctl::read(&key(name)).ok()?.parse::<u32>().ok();
         let Some(all) = level("all").filter(|&all| all > 0) else { return };
         // The kernel copies `default` to some interfaces: read their own values before.
         for name in kernel.links().map(|link| link.name.as_str()).chain(["default"]) {
-            if !self.made(name) && level(name).is_some_and(|own| own < all) {
+            if !self.is_managed(name) && level(name).is_some_and(|own| own < all) {
                 self.set(&key(name), &all.to_string(), true);
             }
         }
-        // A stop restores what was asked for last.
+        // A stop restores the value that was set last.
         self.replaced_filter = self.replaced_filter.max(self.former_filter());
         self.changed.retain(|(known, _)| known != ALL_FILTER);
         self.set(ALL_FILTER, "0", true);
@@ -338,7 +368,7 @@ impl Devices {
         self.changed.iter().find(|(key, _)| key == ALL_FILTER)?.1.parse().ok()
     }
 
-    /// An interface whose `rp_filter` is above every former one of `all` has it from somebody else, and keeps it.
+    /// An `rp_filter` above every former value of `all` was set by another program, and is not restored.
     fn leave_raised_filters(&mut self) {
         let Some(all) = self.former_filter().max(self.replaced_filter) else { return };
         let level = |key: &str| sys::sysctl::read(key).ok()?.parse::<u32>().ok();
@@ -393,22 +423,45 @@ impl Devices {
         self.postponed.len() < before
     }
 
-    /// Whether [`Self::set_postponed`] has work.
-    pub(crate) fn has_postponed(&self) -> bool {
-        !self.postponed.is_empty()
+    /// Whether settings are postponed, and no check is scheduled that would retry them.
+    pub(crate) fn needs_check(&self) -> bool {
+        !self.postponed.is_empty() && self.check_at.is_none()
     }
 
-    /// Tries the postponed settings again, up to the first that fails.
-    pub(crate) fn set_postponed(&mut self) {
+    /// Schedules [`Self::check_settings`]. It is delayed because `sysctl --system` may still be running, but only
+    /// briefly, because a BACKUP may receive no adverts meanwhile.
+    pub(crate) fn schedule_check(&mut self, model: &Model, now: Time) {
+        let intervals = model.vrrp.iter().map(|it| it.advert_interval);
+        self.check_at = Some(now + intervals.fold(SYSCTL_RUN, Duration::min));
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.check_at
+    }
+
+    /// Whether the scheduled check is due; `true` only once.
+    pub(crate) fn take_due_check(&mut self, now: Time) -> bool {
+        self.check_at.take_if(|at| *at <= now).is_some()
+    }
+
+    /// Retries postponed settings, and then checks `rp_filter` and `disable_ipv6`. Returns whether the results of
+    /// [`Self::ipv6_error`] have changed.
+    pub(crate) fn check_settings(&mut self, model: &Model, kernel: &KernelState) -> bool {
         while let Some(Setting { key, value, restore }) = self.postponed.first().cloned() {
             if !self.set(&key, &value, restore) {
-                return;
+                break;
             }
         }
+        // `all/rp_filter` cannot be read during a shortage either.
+        if !self.postponed.is_empty() {
+            return false;
+        }
+        self.reset_rp_filters(model, kernel);
+        self.restore_ipv6()
     }
 
-    /// Gives one of our interfaces an IPv4 setting, also if it has inherited that value. Until it is written, or the
-    /// interface gets an address, the kernel replaces it with each new `default`, and tells nobody.
+    /// Writes an IPv4 setting of one of our interfaces, even if it has inherited that value. Until it is written, or
+    /// the interface gets an address, the kernel silently replaces it with each new `default`.
     fn pin(&mut self, key: &str, value: &str) {
         if sys::sysctl::write(key, value).is_err() {
             self.set(key, value, false);
@@ -430,55 +483,50 @@ impl Devices {
     pub(crate) fn vmacs_of(&self, router: RouterId, kernel: &KernelState) -> BTreeSet<String> {
         let held = kernel.held_addresses(Owner::Router(router));
         let links = held.filter_map(|address| kernel.link_at(address.ifindex));
-        let ours = links.filter(|link| link.kind == LinkKind::Macvlan && self.made(&link.name));
+        let ours =
+            links.filter(|link| link.kind == LinkKind::Macvlan && self.is_managed(&link.name));
         ours.map(|link| link.name.clone()).collect()
     }
 
-    /// A router resigns, and keeps its addresses until a successor is heard. The kernel would answer the successor's
-    /// gratuitous ARP from the virtual MAC, and switches would go on sending the clients here. Only for so long: at other
-    /// times a VMAC must hear that a neighbour has moved.
-    pub(crate) fn ignore_announcements(&mut self, router: RouterId, kernel: &KernelState) {
+    /// Makes the VMACs of a resigning router ignore gratuitous ARP while it waits for a successor. The kernel would
+    /// reply to the successor's from the virtual MAC, and switches would keep sending the clients here. At other times
+    /// a VMAC must learn that a neighbour has moved.
+    pub(crate) fn ignore_garp(&mut self, router: RouterId, kernel: &KernelState) {
         for name in self.vmacs_of(router, kernel) {
-            self.set_deaf(&name, true);
-            self.deaf.insert(name, Some(router));
+            self.set_ignore_garp(&name, true);
+            self.ignoring_garp.insert(name, Some(router));
         }
     }
 
-    /// Any VMAC may still ignore announcements: an earlier process may have been killed while it waited.
-    pub(crate) fn presume_deaf(&mut self, kernel: &KernelState) {
+    /// Any VMAC may still ignore gratuitous ARP: an earlier process may have been killed while it waited.
+    pub(crate) fn assume_garp_ignored(&mut self, kernel: &KernelState) {
         let is_vmac = |link: &&Link| link.kind == LinkKind::Macvlan;
         for link in self.created.iter().filter_map(|name| kernel.link(name)).filter(is_vmac) {
-            self.deaf.entry(link.name.clone()).or_default();
+            self.ignoring_garp.entry(link.name.clone()).or_default();
         }
     }
 
-    /// Ends [`Self::ignore_announcements`] where no router waits any more.
-    pub(crate) fn hear_announcements(&mut self, waits: impl Fn(RouterId) -> bool) {
-        let done: Vec<_> = self.deaf.extract_if(|_, router| !router.is_some_and(&waits)).collect();
+    /// Ends [`Self::ignore_garp`] where no router waits any more.
+    pub(crate) fn accept_garp(&mut self, waits: impl Fn(RouterId) -> bool) {
+        let done: Vec<_> =
+            self.ignoring_garp.extract_if(|_, router| !router.is_some_and(&waits)).collect();
         for (name, _) in done {
-            if self.made(&name) {
-                self.set_deaf(&name, false);
+            if self.is_managed(&name) {
+                self.set_ignore_garp(&name, false);
             }
         }
     }
 
-    fn set_deaf(&mut self, name: &str, is_deaf: bool) {
+    fn set_ignore_garp(&mut self, name: &str, ignores: bool) {
         let key = format!("net/ipv4/conf/{name}/drop_gratuitous_arp");
-        self.set(&key, if is_deaf { "1" } else { "0" }, false);
+        self.set(&key, if ignores { "1" } else { "0" }, false);
     }
 
-    /// Names of the interfaces.
-    pub(crate) fn names(&self) -> Vec<String> {
+    fn names(&self) -> Vec<String> {
         self.created.iter().cloned().collect()
     }
 
-    /// Changed kernel settings with their previous values.
-    pub(crate) fn changed(&self) -> &[(String, String)] {
-        &self.changed
-    }
-
-    /// Whether we created an interface.
-    pub(crate) fn made(&self, name: &str) -> bool {
+    pub(crate) fn is_managed(&self, name: &str) -> bool {
         self.created.contains(name)
     }
 
@@ -519,26 +567,28 @@ impl Devices {
         all_gone
     }
 
-    /// The settings below the VMACs of other daemons, which have found them made. Such a VMAC may have any name and MAC,
-    /// but of IPv4 it has `accept_local`, also as Keepalived's.
+    /// The parent settings that VMACs of other daemons rely on. Such a VMAC may have any name and MAC, but with IPv4 it
+    /// has `accept_local`, in Keepalived too.
     fn needed_by_others(&self, kernel: &KernelState) -> HashSet<String> {
         let is_vmac = |link: &&Link| {
             let key = format!("net/ipv4/conf/{}/accept_local", link.name);
             link.kind == LinkKind::Macvlan
-                && !self.made(&link.name)
+                && !self.is_managed(&link.name)
                 && sys::sysctl::read(&key).is_ok_and(|it| it == "1")
         };
         let vmacs: Vec<&Link> = kernel.links().filter(is_vmac).collect();
         let parents = kernel.links().filter(|it| vmacs.iter().any(|vmac| is_on(vmac, it)));
-        parents.flat_map(|it| BELOW.map(|key| format!("net/ipv4/conf/{}/{key}", it.name))).collect()
+        parents
+            .flat_map(|it| PARENT_SETTINGS.map(|key| format!("net/ipv4/conf/{}/{key}", it.name)))
+            .collect()
     }
 
     fn delete_all(&mut self, kernel: &mut KernelState, names: Vec<String>) -> bool {
         let mut all_gone = true;
         for name in names {
-            if let Err(trouble) = self.delete(kernel, &name) {
-                log::warn!("{trouble}");
-                self.troubles.push(trouble);
+            if let Err(error) = self.delete(kernel, &name) {
+                log::warn!("{error}");
+                self.errors.push(error);
                 all_gone = false;
             }
         }
@@ -548,8 +598,8 @@ impl Devices {
     /// Removes an interface; it stays in the list if the kernel refuses.
     fn delete(&mut self, kernel: &mut KernelState, name: &str) -> Result<(), String> {
         if let Some(ifindex) = kernel.index_of(name) {
-            let answer = kernel.kernel().apply(&[Request::DelLink { ifindex }]).pop();
-            if let Some(Err(error)) = answer
+            let result = kernel.kernel().apply(&[Request::DelLink { ifindex }]).pop();
+            if let Some(Err(error)) = result
                 && !error.already_gone()
             {
                 return Err(format!("{name} cannot be removed: {error}"));
@@ -584,11 +634,11 @@ fn swap(key: &str, value: &str) -> std::io::Result<String> {
 }
 
 /// The value of an `rp_filter` that is on.
-fn path_filter(key: &str) -> Option<String> {
+fn enabled_rp_filter(key: &str) -> Option<String> {
     sys::sysctl::read(key).ok().filter(|level| level != "0")
 }
 
-/// How many interfaces of the old configuration the new one does not have like this.
+/// How many interfaces of the old configuration are removed or changed in the new one.
 pub(crate) fn gone(old: &Model, new: &Model) -> usize {
     let new = wanted(new);
     wanted(old).iter().filter(|device| !new.contains(device)).count()
@@ -609,22 +659,22 @@ mod tests {
 
     /// Settings do not go to a `FakeKernel` but to /proc/sys, where the machine's own `eth0` is. So the test's thread
     /// gets a network namespace. An ordinary user gets none, and cannot write settings either.
-    pub(super) fn isolated() -> Devices {
+    pub(super) fn isolated(created: &[&str]) -> Devices {
         let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET);
-        Devices::default()
+        let interfaces = created.iter().map(|&it| it.to_owned()).collect();
+        Devices::resume(SavedDevices { interfaces, ..SavedDevices::default() })
     }
 
     #[test]
-    fn an_interface_that_went_with_its_parent_is_forgotten() {
+    fn interface_removed_with_its_parent_is_forgotten() {
         let text = "vrrp_instance A {\n interface gone\n virtual_router_id 51\n use_vmac v1
  virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(1))).unwrap();
-        let mut devices = isolated();
-        devices.inherit(&["v1".to_owned()], Vec::new());
+        let mut devices = isolated(&["v1"]);
         assert!(devices.create(&model, &mut kernel));
-        assert!(!devices.made("v1"));
+        assert!(!devices.is_managed("v1"));
     }
 
     #[test]
@@ -638,8 +688,7 @@ mod tests {
         assert_eq!(kernel.apply(&[ipvlan]), [Ok(())]);
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
         let own = (kernel.index_of("v1").unwrap(), std::net::IpAddr::from([198, 51, 100, 5]));
-        let mut devices = isolated();
-        devices.inherit(&["v1".to_owned()], Vec::new());
+        let mut devices = isolated(&["v1"]);
         assert!(devices.create(&model, &mut kernel));
         assert!(kernel.kernel().addresses().unwrap().iter().any(|it| (it.ifindex, it.ip) == own));
     }
@@ -648,14 +697,13 @@ mod tests {
     fn interfaces_are_retired_one_at_a_time() {
         let mut kernel = FakeKernel::with_links(1);
         let names = ["v1", "v2"].map(str::to_owned);
-        for (last, name) in (1..).zip(names.clone()) {
+        for (last, name) in (1..).zip(names) {
             let mac = [2, 0, 0, 0, 1, last];
             let vmac = Request::CreateMacvlan { parent: 1, name, mac, group: None };
             assert_eq!(kernel.apply(&[vmac]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = isolated();
-        devices.inherit(&names, Vec::new());
+        let mut devices = isolated(&["v1", "v2"]);
         for left in [1, 0, 0] {
             assert_eq!(devices.retire(&Model::default(), &mut kernel), Some(left));
             assert_eq!(kernel.links().count(), 1 + left);

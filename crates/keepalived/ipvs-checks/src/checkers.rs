@@ -37,13 +37,13 @@ pub struct Environment {
 /// Maximum number of probes started per turn.
 const MAX_STARTS_PER_TURN: usize = 16;
 
-/// Probes may start this much late, if that is at most a [`SHARE`] of their delay, so that one
-/// wake-up starts several probes.
+/// Probes may start this much late, but at most their delay divided by [`SLACK_DIVISOR`], so that one wake-up starts
+/// several probes.
 const SLACK: Duration = Duration::from_millis(4);
 
-const SHARE: u32 = 500;
+const SLACK_DIVISOR: u32 = 500;
 
-/// How long no script starts after an interruption.
+/// After an interruption, no script starts for this long.
 const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
 
 /// All checks of a process. Dropping it ends them.
@@ -153,9 +153,9 @@ impl Checkers {
         self.inner.borrow_mut().resume(id);
     }
 
-    /// Terminates the scripts that run, without a result, and starts none for a moment: this process is about to be
-    /// replaced. Its end would terminate only the scripts themselves. What they have started would go on, and keep the
-    /// lock of a script from its next run.
+    /// Terminates running scripts without a result, and starts none for a moment, because this process is about to be
+    /// replaced. Its exit would terminate only the scripts themselves: their children would keep running, and could
+    /// hold a lock that the next run needs.
     pub fn interrupt_scripts(&self) {
         self.inner.borrow_mut().interrupt_scripts();
     }
@@ -166,7 +166,7 @@ impl Checkers {
         async move { shared.processes.all_ended().await }
     }
 
-    /// Has certificates and keys read again for the next probes.
+    /// Makes the next probes read certificates and keys again.
     pub fn read_files_again(&self) {
         self.inner.borrow().shared.http.read_files_again();
     }
@@ -180,10 +180,10 @@ impl Checkers {
         );
     }
 
-    /// The result that such a check would have now; `None`: no value of its file was reported yet.
+    /// The current result of a file check; `None` if no value of its file was reported yet.
     #[must_use]
     pub fn file_result(&self, check: &File) -> Option<Result<Success, Failure>> {
-        self.inner.borrow().files.get(&check.file).map(|value| file::judge(check, *value))
+        self.inner.borrow().files.get(&check.file).map(|value| file::evaluate(check, *value))
     }
 
     /// Forgets the values of files that are no longer tracked: they would be stale when the files come back.
@@ -211,7 +211,7 @@ impl Checkers {
         shared.processes.all_ended().await;
     }
 
-    /// What a check looks at, as text; `None` if the id is unknown.
+    /// A check's target, as text; `None` if the id is unknown.
     pub fn target(&self, id: CheckId) -> Option<String> {
         self.inner.borrow().checks.get(&id).map(|running| running.check.kind.target())
     }
@@ -307,7 +307,7 @@ impl Inner {
         if is_reported {
             self.apply_last_report(spec.id);
         } else {
-            self.slack = self.slack.min(delay / SHARE);
+            self.slack = self.slack.min(delay / SLACK_DIVISOR);
             self.enqueue(first, spec.id);
         }
     }
@@ -352,7 +352,7 @@ impl Inner {
                     self.due.remove(&(at, id));
                 }
                 running.end_probe();
-                running.schedule.put_off(until);
+                running.schedule.postpone(until);
                 self.due.extend(running.poll_timeout().map(|at| (at, id)));
             }
         }
@@ -496,11 +496,11 @@ impl Inner {
     }
 
     /// Applies reported values to the checks that depend on them.
-    fn apply_reported(&mut self, concerned: impl Fn(&CheckerKind) -> bool) {
+    fn apply_reported(&mut self, is_affected: impl Fn(&CheckerKind) -> bool) {
         let mut ids: Vec<CheckId> = self
             .checks
             .iter()
-            .filter(|(_, running)| concerned(&running.check.kind))
+            .filter(|(_, running)| is_affected(&running.check.kind))
             .map(|(id, _)| *id)
             .collect();
         ids.sort_unstable();
@@ -514,10 +514,10 @@ impl Inner {
         let Some(running) = self.checks.get_mut(&id) else { return };
         let result = match &running.check.kind {
             CheckerKind::File(check) => {
-                self.files.get(&check.file).map(|value| file::judge(check, *value))
+                self.files.get(&check.file).map(|value| file::evaluate(check, *value))
             }
             CheckerKind::Bfd(session) => {
-                self.sessions.get(session).map(|up| bfd::judge(session, *up))
+                self.sessions.get(session).map(|up| bfd::evaluate(session, *up))
             }
             _ => None,
         };
@@ -584,16 +584,16 @@ impl Running {
             }
         }
         let verdict = self.schedule.handle_result(result.is_ok(), now);
-        self.keep(result, verdict, now)
+        self.record(result, verdict, now)
     }
 
     /// Processes a reported value: there are no retries.
     fn take_reported(&mut self, result: Result<Success, Failure>, now: Instant) -> Option<Change> {
         let verdict = self.schedule.handle_reported(result.is_ok());
-        self.keep(result, verdict, now)
+        self.record(result, verdict, now)
     }
 
-    fn keep(
+    fn record(
         &mut self,
         result: Result<Success, Failure>,
         verdict: Verdict,

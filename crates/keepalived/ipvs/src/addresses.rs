@@ -16,7 +16,7 @@ pub(crate) type Change = (IpAddr, bool);
 /// The addresses of the network namespace.
 pub(crate) struct Addresses {
     monitor: Monitor,
-    here: Copies,
+    local: Copies,
 }
 
 /// Interface and prefix length of each copy of an address. A reload that changes the prefix of a virtual address adds
@@ -32,14 +32,14 @@ impl Addresses {
     pub(crate) fn watch(buffer: ReceiveBuffer) -> Result<(Self, Vec<Change>), KernelError> {
         // Open the monitor first, so that changes during the dump are not lost.
         let monitor = Monitor::with(Groups::ADDRESSES, buffer)?;
-        let mut addresses = Self { monitor, here: Copies::default() };
+        let mut addresses = Self { monitor, local: Copies::default() };
         let changes = addresses.read()?;
         Ok((addresses, changes))
     }
 
-    /// Stops watching; all addresses are returned as removed, because nobody will tell when they go.
+    /// Stops watching, and returns all addresses as removed, because their removal would no longer be reported.
     pub(crate) fn end(mut self) -> Vec<Change> {
-        self.here.replace(&[])
+        self.local.replace(&[])
     }
 
     /// The netlink monitor, to poll.
@@ -47,14 +47,14 @@ impl Addresses {
         &self.monitor
     }
 
-    /// What has changed.
+    /// Reads the pending changes.
     pub(crate) fn changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         for _ in 0..MAX_PER_TURN {
             match self.monitor.next() {
                 None => break,
-                Some(MonitorEvent::AddressAdded(it)) => changes.extend(self.here.add(&it)),
-                Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.here.remove(&it)),
+                Some(MonitorEvent::AddressAdded(it)) => changes.extend(self.local.add(&it)),
+                Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.local.remove(&it)),
                 Some(MonitorEvent::Overrun) => match self.read() {
                     Ok(others) => changes.extend(others),
                     Err(error) => log::warn!("cannot read the local addresses: {error}"),
@@ -66,12 +66,12 @@ impl Addresses {
     }
 
     fn read(&mut self) -> Result<Vec<Change>, KernelError> {
-        Ok(self.here.replace(&Netlink::open()?.addresses()?))
+        Ok(self.local.replace(&Netlink::open()?.addresses()?))
     }
 }
 
 impl Copies {
-    /// A change if it is the first copy.
+    /// Returns a change if this is the first copy.
     fn add(&mut self, address: &Address) -> Option<Change> {
         let copies = self.0.entry(address.ip).or_default();
         let is_first = copies.is_empty();
@@ -79,7 +79,7 @@ impl Copies {
         is_first.then_some((address.ip, true))
     }
 
-    /// A change if it was the last copy.
+    /// Returns a change if this was the last copy.
     fn remove(&mut self, address: &Address) -> Option<Change> {
         let copies = self.0.get_mut(&address.ip)?;
         copies.remove(&(address.ifindex, address.prefix_len));
@@ -89,7 +89,7 @@ impl Copies {
         })
     }
 
-    /// Takes a complete list, and returns the difference.
+    /// Replaces all addresses, and returns the difference.
     fn replace(&mut self, all: &[Address]) -> Vec<Change> {
         let before = std::mem::take(&mut self.0);
         let firsts = all.iter().filter_map(|address| self.add(address));

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::balancer::{Balancer, Retry, now, stamp};
 
-/// How often IPVS is tried while the kernel has none.
+/// How often opening IPVS is retried while the kernel lacks it.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
 /// Initial backoff before IPVS is tried again after an error.
 const FIRST_REOPEN: Duration = Duration::from_secs(1);
@@ -98,9 +98,10 @@ impl IpvsAccess {
         }
     }
 
-    /// Whether an automatic attempt loads the module. The first few do: nobody else may, and a busy machine recovers.
-    pub(crate) fn loads_again(&self) -> bool {
-        !self.was_open && !self.retry.is_slowest()
+    /// Whether an automatic attempt loads the module. The first few do, because no other program may load it and a busy
+    /// machine recovers.
+    pub(crate) fn should_load_module(&self) -> bool {
+        !self.was_open && !self.retry.is_at_max()
     }
 
     /// Waits for the end of an attempt.
@@ -123,7 +124,7 @@ impl Balancer {
         access.retry.cancel();
         let (opener, sender) = (Arc::clone(&access.opener), access.sender.clone());
         let thread = std::thread::Builder::new().name("ipvs".into()).spawn(move || {
-            // After a stop nobody receives this.
+            // The receiver is gone after a stop.
             let _ = sender.send(opener(load));
         });
         match thread {
@@ -140,7 +141,7 @@ impl Balancer {
         self.ipvs.opening = false;
         let requested = std::mem::take(&mut self.ipvs.requested);
         self.frame.send(&FromRole::Session { name: IPVS.to_owned(), up: opened.is_ok() });
-        let answer = match opened {
+        let reply = match opened {
             Ok(ipvs) => {
                 if self.ipvs.problem.take().is_some() {
                     self.frame.note(
@@ -183,10 +184,10 @@ impl Balancer {
         };
         for client in self.ipvs.waiting.drain(..) {
             // The client may have disconnected.
-            let _ = client.try_send(answer.clone());
+            let _ = client.try_send(reply.clone());
         }
-        if !self.begun {
-            self.begin();
+        if !self.started {
+            self.start();
         }
     }
 
@@ -195,22 +196,22 @@ impl Balancer {
         let first = !std::mem::replace(&mut self.ipvs.was_open, true);
         if first && !self.store.resumed && self.global.lvs.flush && self.may_flush() {
             let outcome = self.kernel.flush();
-            self.tell_outcome(outcome);
+            self.report_outcome(outcome);
         }
         self.set_timeouts();
-        let outcome = self.kernel.bring_all(self.core.desired());
+        let outcome = self.kernel.sync_all(self.core.desired());
         // The whole table has been updated.
         let _ = self.core.take_changes();
         self.set_marks();
-        self.tell_outcome(outcome);
+        self.report_outcome(outcome);
         self.set_daemons(false);
         if self.kernel.is_open() {
-            self.upkeep.begin();
+            self.maintenance.begin();
             self.ipvs.retry.reset();
         }
     }
 
-    /// Without virtual servers the table is somebody else's, whatever `global_defs` says.
+    /// Without virtual servers the table belongs to another program, regardless of `global_defs`.
     pub(crate) fn may_flush(&self) -> bool {
         self.core.count() > 0
     }
@@ -220,7 +221,7 @@ impl Balancer {
         let text = format!("IPVS: cannot read the table: {error}");
         self.frame.note(Severity::Error, None, "ipvs-lost", text, None);
         self.kernel.close();
-        self.upkeep.end();
+        self.maintenance.end();
         self.ipvs.since = stamp();
         self.ipvs.problem = Some(Unavailable {
             problem: error.to_string(),

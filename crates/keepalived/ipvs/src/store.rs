@@ -28,7 +28,7 @@ pub(crate) struct GeneralData {
     pub(crate) marks: Vec<(VsKey, u32)>,
     /// What the kernel had before `lvs_timeouts`, in seconds: TCP, TCP after FIN, UDP. 0: not changed.
     pub(crate) replaced_timeouts: [u32; 3],
-    /// Scripts and FIFOs were told of a stop.
+    /// The notifications of a stop were sent to scripts and FIFOs.
     pub(crate) told_stop: bool,
     /// The overrides of the servers are in the node's store. Release 0.1.0 had them only here.
     pub(crate) overrides_stored: bool,
@@ -43,7 +43,7 @@ impl GeneralData {
         self.held = held.services().map(entry).collect();
     }
 
-    /// What is ours.
+    /// Our services, as saved.
     pub(crate) fn held(&self) -> HeldServices {
         let mut held = HeldServices::new();
         for (key, strays) in &self.held {
@@ -60,7 +60,7 @@ impl GeneralData {
 /// The data of the previous process.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousData {
-    /// The role's own.
+    /// The role's general data.
     pub(crate) kept: GeneralData,
     /// The virtual servers, in configuration order.
     pub(crate) services: Vec<SavedService>,
@@ -68,7 +68,6 @@ pub(crate) struct PreviousData {
     pub(crate) backlog: Backlog,
 }
 
-/// The store.
 #[derive(Debug)]
 pub(crate) struct Store {
     store: role::Store,
@@ -117,7 +116,7 @@ impl Store {
         self.store.commit()
     }
 
-    /// Saves the scripts that wait.
+    /// Saves the queued scripts.
     pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
         if let Err(error) = backlog.save(&mut self.store) {
             log::error!("state store: {error}");
@@ -138,10 +137,10 @@ impl Store {
         services: impl IntoIterator<Item = (usize, SavedService)>,
         count: usize,
     ) -> io::Result<()> {
-        let number = |place: usize| u32::try_from(place).map_err(io::Error::other);
-        for (place, saved) in services {
+        let number = |index: usize| u32::try_from(index).map_err(io::Error::other);
+        for (index, saved) in services {
             let bytes = record::write(&saved).map_err(io::Error::other)?;
-            self.store.put(SERVICES, number(place)?, &bytes)?;
+            self.store.put(SERVICES, number(index)?, &bytes)?;
         }
         self.store.truncate(SERVICES, number(count)?);
         self.count = count;
@@ -154,9 +153,9 @@ mod tests {
     use super::*;
     use crate::core::{Core, Now, Plan};
 
-    fn services(many: usize) -> Vec<SavedService> {
+    fn services(count: usize) -> Vec<SavedService> {
         let mut text = String::new();
-        for n in 0..many {
+        for n in 0..count {
             let (high, low) = (n / 250, n % 250 + 1);
             text += &format!(
                 "virtual_server 198.51.{high}.{low} 80 {{\n protocol TCP\n lb_algo rr\n real_server \
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_life_reads_what_the_last_one_kept() {
+    fn next_process_reads_the_saved_state() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
         assert!(!store.resumed);
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn virtual_servers_that_are_gone_are_forgotten() {
+    fn removed_virtual_servers_are_dropped_from_the_store() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
         store.update(|kept| kept.generation = 1).unwrap();

@@ -10,22 +10,21 @@ use keepalived_conf::model::global::Snmp;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-/// Where `snmpd` listens unless it is told otherwise.
+/// The default socket of `snmpd`.
 const DEFAULT: &str = "unix:/var/agentx/master";
 /// The usual port of a master agent (RFC 2741, 8.1.1).
 const PORT: u16 = 705;
-/// A connection by TCP has so long to be made.
+/// Timeout for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection, by whatever way.
+/// A connection over a unix or TCP socket.
 pub(crate) type Connection = Box<dyn Stream>;
 
-/// What can be read and written.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// Its address, for messages.
+/// The master agent's configured address.
 pub(crate) fn address(snmp: &Snmp) -> &str {
     snmp.socket.as_deref().unwrap_or(DEFAULT)
 }
@@ -38,22 +37,22 @@ pub fn master_socket(snmp: &Snmp) -> Option<PathBuf> {
     path.starts_with('/').then(|| Path::new(path).to_owned())
 }
 
-/// Connects.
+/// Connects to the master agent.
 ///
 /// # Errors
-/// Why it is not there, in words.
+/// The reason why it is unavailable.
 pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, String> {
     if master_socket(snmp).is_some() {
         let stream =
             link.stream(SupervisorRequest::SnmpMaster).await.map_err(|error| error.to_string())?;
         return Ok(Box::new(stream.ok_or("nothing is listening there")?));
     }
-    let place =
+    let endpoint =
         host_and_port(address(snmp)).ok_or("only unix:PATH and tcp:HOST:PORT can be used")?;
     let connecting = async {
-        let found: Vec<_> = match place.parse::<SocketAddr>() {
+        let found: Vec<_> = match endpoint.parse::<SocketAddr>() {
             Ok(address) => vec![address],
-            Err(_) => sys::blocking::call(move || place.to_socket_addrs()).await?.collect(),
+            Err(_) => sys::blocking::call(move || endpoint.to_socket_addrs()).await?.collect(),
         };
         sys::blocking::connect(found).await
     };
@@ -64,21 +63,21 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
     }
 }
 
-/// An address of TCP as `snmpd` has it, where the host or the port may be left out.
+/// Parses a TCP address in the syntax of `snmpd`, where the host or the port may be omitted.
 fn host_and_port(address: &str) -> Option<String> {
     let address = address.to_ascii_lowercase();
-    let (place, here) = match address.split_once(':') {
-        Some(("tcp", place)) => (place, "127.0.0.1"),
-        Some(("tcp6" | "tcpv6" | "tcpipv6", place)) => (place, "[::1]"),
+    let (endpoint, loopback) = match address.split_once(':') {
+        Some(("tcp", endpoint)) => (endpoint, "127.0.0.1"),
+        Some(("tcp6" | "tcpv6" | "tcpipv6", endpoint)) => (endpoint, "[::1]"),
         Some((transport, _)) if !transport.starts_with("udp") => return Some(address),
         _ => return None,
     };
-    Some(if place.parse::<u16>().is_ok() {
-        format!("{here}:{place}")
-    } else if place.ends_with(']') || !place.contains(':') {
-        format!("{place}:{PORT}")
+    Some(if endpoint.parse::<u16>().is_ok() {
+        format!("{loopback}:{endpoint}")
+    } else if endpoint.ends_with(']') || !endpoint.contains(':') {
+        format!("{endpoint}:{PORT}")
     } else {
-        place.to_owned()
+        endpoint.to_owned()
     })
 }
 
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sockets_as_snmpd_writes_them() {
+    fn socket_addresses_are_parsed_like_snmpd() {
         let path = |socket: Option<&str>| {
             master_socket(&Snmp { socket: socket.map(str::to_owned), ..Snmp::default() })
         };
@@ -95,7 +94,7 @@ mod tests {
         assert_eq!(path(Some("unix:/run/agentx")), Some("/run/agentx".into()));
         assert_eq!(path(Some("/run/agentx")), Some("/run/agentx".into()));
         assert_eq!(path(Some("tcp:localhost:705")), None);
-        for (address, place) in [
+        for (address, endpoint) in [
             ("tcp:localhost", Some("localhost:705")),
             ("tcp:706", Some("127.0.0.1:706")),
             ("TCP:127.0.0.1:706", Some("127.0.0.1:706")),
@@ -103,7 +102,7 @@ mod tests {
             ("localhost:706", Some("localhost:706")),
             ("udp:localhost:705", None),
         ] {
-            assert_eq!(host_and_port(address).as_deref(), place);
+            assert_eq!(host_and_port(address).as_deref(), endpoint);
         }
     }
 }

@@ -24,23 +24,23 @@ pub(crate) const FAILOVER: &str = "failover";
 /// The role of the virtual servers.
 pub(crate) const BALANCER: &str = "balancer";
 
-/// News that wait for the agent.
+/// Capacity of the agent's input queue.
 const QUEUE: usize = 256;
-/// What happened so long before this role started is news: others started earlier.
-const NEWS: Duration = Duration::from_secs(10);
-/// The same after a crash or an upgrade: what is older, the process before this one has told.
-const MISSED: Duration = Duration::from_secs(1);
-/// The agent has so long to tell managers that the daemon stops.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// At the first start, events up to this age are reported, because the other roles start earlier.
+const BACKLOG_AT_START: Duration = Duration::from_secs(10);
+/// The same limit after a crash or an upgrade: the previous process has reported older events.
+const BACKLOG_AFTER_RESTART: Duration = Duration::from_secs(1);
+/// Time for the agent to send the shutdown traps.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the role until it is told to stop.
+/// Runs the role until it receives a stop.
 ///
 /// # Errors
-/// The event loop failed, or the configuration is none.
+/// The event loop failed, or the configuration is invalid.
 pub fn run(inherited: Inherited) -> io::Result<()> {
     let Inherited { launch, configuration, channel, .. } = inherited;
     if launch.release {
-        // It leaves nothing behind.
+        // This role has nothing to clean up.
         return Ok(());
     }
     let link = Rc::new(Link::new(channel.try_clone()?));
@@ -58,34 +58,37 @@ fn read(configuration: &File) -> io::Result<Rc<Model>> {
 }
 
 async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result<()> {
-    let orders = Readiness::new(frame.channel())?;
-    let (tell, told) = channel(QUEUE);
-    let mut agent = tokio::task::spawn_local(agent::run(Rc::clone(&link), model, told));
+    let commands = Readiness::new(frame.channel())?;
+    let (sender, receiver) = channel(QUEUE);
+    let mut agent = tokio::task::spawn_local(agent::run(Rc::clone(&link), model, receiver));
     let is_first = frame.launch.restarts == 0 && !frame.launch.continues;
-    let age = if is_first { NEWS } else { MISSED };
+    let age = if is_first { BACKLOG_AT_START } else { BACKLOG_AFTER_RESTART };
     for role in [FAILOVER, BALANCER] {
-        tokio::task::spawn_local(follow(Rc::clone(&link), role, age, tell.clone()));
+        tokio::task::spawn_local(forward_events(Rc::clone(&link), role, age, sender.clone()));
     }
     frame.send(&FromRole::Ready);
     let mut ends_at = None;
     loop {
         tokio::select! {
-            ready = orders.readable() => ready?,
+            ready = commands.readable() => ready?,
             _ = &mut agent => return Ok(()),
             () = wait_until(ends_at) => return Ok(()),
         }
         // `killall keepalived` reaches all processes. This one has to stay until the others have ended.
-        while let Some(order) = frame.next_supervisor_command() {
-            match order {
+        while let Some(command) = frame.next_supervisor_command() {
+            match command {
                 RoleCommand::Stop => {
-                    // What it still has to say, it looks up through this loop.
-                    tokio::task::spawn_local(inform(tell.clone(), AgentInput::Stop));
-                    ends_at.get_or_insert(Instant::now() + FAREWELL);
+                    // The loop keeps running, because the agent's last queries go through it.
+                    tokio::task::spawn_local(send_input(sender.clone(), AgentInput::Stop));
+                    ends_at.get_or_insert(Instant::now() + SHUTDOWN_TIMEOUT);
                 }
                 RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
                     let outcome = read(&configuration).map(|model| {
-                        tokio::task::spawn_local(inform(tell.clone(), AgentInput::Reload(model)));
+                        tokio::task::spawn_local(send_input(
+                            sender.clone(),
+                            AgentInput::Reload(model),
+                        ));
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
@@ -96,8 +99,8 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, with) in frame.answers.drain(..) {
-            link.answered(id, with);
+        for (id, response) in frame.answers.drain(..) {
+            link.answered(id, response);
         }
     }
 }
@@ -109,25 +112,30 @@ async fn wait_until(time: Option<Instant>) {
     }
 }
 
-/// Tells the agent, which may be busy.
-async fn inform(tell: Sender<AgentInput>, what: AgentInput) {
-    // It has ended otherwise.
-    let _ = tell.send(what).await;
+/// Sends an input to the agent, which may be busy.
+async fn send_input(sender: Sender<AgentInput>, input: AgentInput) {
+    // Fails only if the agent has already ended.
+    let _ = sender.send(input).await;
 }
 
-/// Passes on what happens in a role, and what had happened there no longer than `age` ago.
-async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<AgentInput>) {
+/// Forwards a role's events, starting with past ones that are at most `age` old.
+async fn forward_events(
+    link: Rc<Link>,
+    role: &'static str,
+    age: Duration,
+    sender: Sender<AgentInput>,
+) {
     let started = control::Timestamp::now();
-    let (mut news, mut events) = Events::of(&link, role, 0).await;
-    if news.is_empty() {
-        // A role that is not there yet, as in an upgrade, brings its history with it.
-        news = events.next(&link).await;
+    let (mut records, mut events) = Events::of(&link, role, 0).await;
+    if records.is_empty() {
+        // A role that is not running yet, as in an upgrade, sends its history when it starts.
+        records = events.next(&link).await;
     }
-    news.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);
+    records.retain(|record| record.time.micros + age.as_micros() as u64 >= started.micros);
     loop {
-        if !news.is_empty() && tell.send(AgentInput::Events(role, news)).await.is_err() {
+        if !records.is_empty() && sender.send(AgentInput::Events(role, records)).await.is_err() {
             return;
         }
-        news = events.next(&link).await;
+        records = events.next(&link).await;
     }
 }

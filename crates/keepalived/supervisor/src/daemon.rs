@@ -36,6 +36,7 @@ mod roles;
 mod schedule;
 pub(crate) mod settings;
 mod sockets;
+mod starting_proxies;
 mod startup;
 pub mod upgrade;
 
@@ -58,6 +59,7 @@ use role::{PID_WRITE_INTERVAL, Role};
 use role_table::RoleKind;
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
+use starting_proxies::STARTING_PROXY;
 use startup::PendingSignal;
 use sys::clock::Clock;
 use sys::daemon::Starting;
@@ -130,6 +132,7 @@ pub(crate) struct Supervisor {
     /// After an upgrade, signals are not read until the roles are replaced.
     defers_signals: bool,
     roles: Vec<Role>,
+    starting_proxies: Option<control::sockets::Listener>,
     /// Never read. Keeping the FIFOs open preserves unread lines when a role and its reader restart.
     fifos: Vec<File>,
     /// Whether each BFD session is up, for roles that start later.
@@ -426,6 +429,7 @@ impl Supervisor {
             signals,
             defers_signals,
             roles,
+            starting_proxies: None,
             fifos: Vec::new(),
             sessions: BTreeMap::new(),
             pid_file,
@@ -450,6 +454,7 @@ impl Supervisor {
         supervisor.remove_stale_reload_file();
         supervisor.save_configuration();
         supervisor.publish_webhooks();
+        supervisor.listen_for_proxies();
         supervisor.watch_reload_time();
         // During an upgrade, the old roles still have the FIFOs open.
         supervisor.hold_fifos();
@@ -506,6 +511,7 @@ impl Supervisor {
                         self.handle_query_results();
                     }
                     None if token == RELOAD_TIME => self.handle_reload_time_change(),
+                    None if token == STARTING_PROXY => self.serve_starting_proxy(),
                     None => {}
                 }
             }

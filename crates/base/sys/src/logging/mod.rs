@@ -42,9 +42,10 @@ const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 /// Permission bits of a new log file.
 const FILE_MODE: u32 = 0o640;
 /// Prefix of the project's crate names.
-const OURS: &str = "standfast";
-/// Room for lines that the receiver has not read yet. The usual buffer is full long before its queue is.
-const UNREAD: usize = 4 << 20;
+const CRATE_PREFIX: &str = "standfast";
+/// Size of the send buffer, for lines that the receiver has not read yet. The default buffer fills long before the
+/// receiver's queue.
+const SEND_BUFFER: usize = 4 << 20;
 /// LOG_DAEMON.
 const DEFAULT_FACILITY: u8 = 3;
 
@@ -53,7 +54,7 @@ const DEFAULT_FACILITY: u8 = 3;
 pub struct Settings {
     /// The name in syslog and the journal, such as `Keepalived_vrrp`.
     pub ident: String,
-    /// Level of detail: 0 normal, 1 details, 2 and more even more.
+    /// Level of detail: 0 normal, 1 debug, 2 or more trace.
     pub detail: u8,
     /// To standard error, in Keepalived's format `Sat Nov 21 12:01:20 2026: text`. If standard
     /// error is the journal (started by systemd), to the journal with priorities instead.
@@ -127,7 +128,7 @@ pub fn install(settings: Settings) -> io::Result<&'static Logger> {
     Ok(logger)
 }
 
-/// Sets the level of detail: 0 normal, 1 details, 2 and more even more.
+/// Sets the level of detail: 0 normal, 1 debug, 2 or more trace.
 pub fn set_detail(detail: u8) {
     log::set_max_level(match detail {
         0 => LevelFilter::Info,
@@ -172,8 +173,8 @@ impl Logger {
         })
     }
 
-    /// Sends a line to all destinations. Returns whether each accepted it. A syslog that does not run, as in a
-    /// container, counts only if it is the only one.
+    /// Sends a line to all destinations. Returns whether each accepted it. An absent syslog, as in a container, counts
+    /// as a failure only if it is the only destination.
     fn deliver(
         &self,
         level: Level,
@@ -242,9 +243,9 @@ impl Logger {
 
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let most = log::max_level();
-        let ours = metadata.target().starts_with(OURS);
-        metadata.level() <= most && (ours || most == LevelFilter::Trace)
+        let max_level = log::max_level();
+        let ours = metadata.target().starts_with(CRATE_PREFIX);
+        metadata.level() <= max_level && (ours || max_level == LevelFilter::Trace)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -260,9 +261,9 @@ impl Datagrams {
     fn open(to: Protocol) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        // Without the privilege the system's maximum holds.
-        let _ = setsockopt(&socket, sockopt::SndBufForce, &UNREAD)
-            .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &UNREAD));
+        // Without the privilege, the system's maximum applies.
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER)
+            .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER));
         Ok(Self { socket, to })
     }
 }
@@ -276,14 +277,14 @@ fn write_now(sink: impl AsFd, bytes: &[u8]) -> bool {
     write_within(sink, bytes, Duration::ZERO)
 }
 
-/// Writes until the reader takes nothing for so long. Returns whether all was written.
-pub fn write_within(sink: impl AsFd, bytes: &[u8], patience: Duration) -> bool {
+/// Writes until the reader stalls for `timeout`. Returns whether everything was written.
+pub fn write_within(sink: impl AsFd, bytes: &[u8], timeout: Duration) -> bool {
     let sink = sink.as_fd();
-    let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::NONE);
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::NONE);
     // A writable pipe has room for `PIPE_BUF` bytes.
     bytes.chunks(libc::PIPE_BUF).all(|chunk| {
         let mut fds = [PollFd::new(sink, PollFlags::POLLOUT)];
-        let ready = matches!(poll(&mut fds, patience), Ok(1..))
+        let ready = matches!(poll(&mut fds, timeout), Ok(1..))
             && fds[0].revents().is_some_and(|events| events.contains(PollFlags::POLLOUT));
         ready && write(sink, chunk).is_ok_and(|written| written == chunk.len())
     })

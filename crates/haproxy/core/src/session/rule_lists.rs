@@ -15,6 +15,7 @@ use proxy_transport::side::{Gone, unless_gone};
 use proxy_transport::sockopt::Disconnect;
 use proxy_transport::transport::Transport;
 use sample::inputs::{Bytes, Waiting};
+use sample::termination::{Cause, Phase};
 
 use super::{ClientProtocol, Session};
 use crate::filters::script::action::{self, ChannelChanges, Inspection};
@@ -111,7 +112,7 @@ pub(super) trait RuleList {
 
     /// `pause`
     async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), Abort> {
-        session.delay(until, b'R').await
+        session.delay(until, Phase::Request).await
     }
 
     /// Until when `do-resolve` waits.
@@ -140,12 +141,12 @@ impl Session {
             let visible = list.visible(&self.client.input);
             let received =
                 L::received(Bytes { data: &visible.data, complete: visible.is_complete });
-            let opening = self.txn.inspect_state;
+            let saved_state = self.txn.inspect_state;
             if visible.awaits_response_body {
                 self.txn.inspect_state = InspectState::ResponseBodyPending;
             }
             let mut verdict = rules::run(rules, &mut index, &mut self.txn, received);
-            self.txn.inspect_state = opening;
+            self.txn.inspect_state = saved_state;
             self.txn.overrides.waiting =
                 verdict.waiting_rule(rules, index).map(|it| Waiting::Rule(it.span));
 
@@ -242,10 +243,10 @@ impl Session {
         let deadline = deadline.unwrap_or(clock::NEVER);
         let resolving = resolve::do_resolve(action, name, deadline, &mut self.txn, &mut self.timer);
         if unless_gone(client, resolving).await.is_none() {
-            self.txn.record_halt(Halt::ClientAbort, b'R');
+            self.txn.record_halt(Halt::ClientAbort, Phase::Request);
             return Err(Abort::Close);
         }
-        self.txn.check_cancelled(b'R')
+        self.txn.check_cancelled(Phase::Request)
     }
 
     /// Holds the request for `timeout tarpit`, then denies it.
@@ -253,14 +254,14 @@ impl Session {
         let started = clock::now();
         self.txn.count_denied_request(proxy);
         self.txn.count(Data::ErrorCount, 1);
-        self.txn.set_termination(b"PT");
+        self.txn.set_termination(Cause::ProxyAbort, Phase::Tarpit);
         if let Transport::Multiplexed(stream) = &self.client.transport {
             stream.ignore_body();
         }
         let time = self.txn.tarpit_timeout(&proxy.config);
-        let over = self.timer.until(started.saturating_add(time));
+        let waiting = self.timer.until(started.saturating_add(time));
         // A client that closes its connection frees its `maxconn` slot.
-        unless_gone(Some((&mut self.client, Gone::Always)), over).await;
+        unless_gone(Some((&mut self.client, Gone::Always)), waiting).await;
         self.txn.record.request = -1;
         self.txn.record.queue = (clock::now() - started) as i64;
         Abort::Respond(local_response::reply(&mut self.txn, reply))

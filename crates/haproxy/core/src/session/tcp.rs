@@ -9,6 +9,7 @@ use haproxy_cfg::model::spoe::Event;
 use http::Head;
 use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
+use sample::termination::{Cause, Phase, Termination};
 use sample::{Needs, Origin};
 
 use super::Session;
@@ -70,7 +71,7 @@ impl Session {
 
     /// Whether a rule has rejected the connection, and no script has sent the client a response.
     fn is_rejected(&self) -> bool {
-        self.txn.record.termination.starts_with(b"PR")
+        self.txn.record.termination == Termination::new(Cause::ProxyAbort, Phase::Request)
             && self.txn.front.config.mode != Mode::Udp
             && !script::has_responded(&self.txn)
     }
@@ -99,9 +100,9 @@ impl Session {
 
     /// Routes the stream, connects to a server and forwards both directions. `true`: it switches to HTTP instead.
     async fn forward_tcp(&mut self, up: &mut Flow, down: &mut Flow) -> Result<bool, Abort> {
-        let claim = TaskGuard::of(&self.txn);
+        let task_guard = TaskGuard::of(&self.txn);
         let Some(back) = self.route_tcp().await? else { return Ok(true) };
-        let claim = claim.filter(|_| TaskGuard::is_needed(&self.txn, &back));
+        let task_guard = task_guard.filter(|_| TaskGuard::is_needed(&self.txn, &back));
         let _session = CountedSession::start(&back.back);
         let (mut connection, _slot) = {
             let mut attempts = Attempts::new(&self.txn, &back);
@@ -134,7 +135,7 @@ impl Session {
         let mut incoming =
             IncomingResponse { server: &mut connection.side, up, framing: Framing::UntilClose };
         self.run_response_rules(&back, rules, *delay, &mut incoming).await?;
-        drop(claim);
+        drop(task_guard);
         self.apply_marks();
         if back.phases.response.contains(&ResponsePhase::StoreResponse) {
             self.store_response(&back, &incoming);
@@ -146,7 +147,7 @@ impl Session {
             up.ends_by_reset = back.config.options.no_linger;
             down.filter = filter::for_body(&self.txn, true, Framing::UntilClose);
         }
-        let limits = self.silence_limits(&back, true);
+        let limits = self.inactivity_timeouts(&back, true);
         self.attach_meters(up, down);
         let mut exchange =
             Exchange { client: &mut self.client, server: &mut connection.side, up, limits };
@@ -164,13 +165,13 @@ impl Session {
             // A timeout is the normal end of a UDP session.
             Err(Halt::ClientTimeout | Halt::ServerTimeout) if back.config.mode == Mode::Udp => {}
             Err(halt @ (Halt::ClientTimeout | Halt::ServerTimeout)) => {
-                self.txn.record_halt(halt, b'D');
+                self.txn.record_halt(halt, Phase::Data);
                 if halt == Halt::ServerTimeout {
                     self.flush_client().await;
                 }
                 self.client.transport.send_close_notify();
             }
-            Err(halt) => self.txn.record_halt(halt, b'D'),
+            Err(halt) => self.txn.record_halt(halt, Phase::Data),
             Ok(()) => connection.has_uploaded = true,
         }
         if self.txn.front.config.options.no_linger {

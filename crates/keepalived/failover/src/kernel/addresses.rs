@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use netlink::AddressFlags;
+use netlink::{Address, AddressFlags};
 
 #[derive(Debug, Default)]
 struct OnLink {
     /// In the order of arrival, which is the kernel's.
-    order: BTreeMap<u64, netlink::Address>,
-    places: BTreeMap<(IpAddr, u8), u64>,
+    order: BTreeMap<u64, Address>,
+    positions: BTreeMap<(IpAddr, u8), u64>,
 }
 
-/// All of them.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     links: HashMap<u32, OnLink>,
@@ -22,20 +21,21 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn insert(&mut self, address: netlink::Address) {
+    pub(super) fn insert(&mut self, address: Address) {
         let link = self.links.entry(address.ifindex).or_default();
-        let place = *link.places.entry((address.ip, address.prefix_len)).or_insert_with(|| {
+        let key = (address.ip, address.prefix_len);
+        let position = *link.positions.entry(key).or_insert_with(|| {
             self.arrivals += 1;
             *self.count.entry(address.ip).or_default() += 1;
             self.arrivals
         });
-        link.order.insert(place, address);
+        link.order.insert(position, address);
     }
 
     pub(super) fn remove(&mut self, ifindex: u32, ip: IpAddr, prefix_len: u8) {
         let Some(link) = self.links.get_mut(&ifindex) else { return };
-        if let Some(place) = link.places.remove(&(ip, prefix_len)) {
-            link.order.remove(&place);
+        if let Some(position) = link.positions.remove(&(ip, prefix_len)) {
+            link.order.remove(&position);
             self.discount(ip);
         }
     }
@@ -57,33 +57,33 @@ impl Addresses {
     }
 
     /// The existing address that corresponds to this one.
-    pub(super) fn get(&self, wanted: &netlink::Address) -> Option<&netlink::Address> {
+    pub(super) fn get(&self, wanted: &Address) -> Option<&Address> {
         let link = self.links.get(&wanted.ifindex)?;
-        link.order.get(link.places.get(&(wanted.ip, wanted.prefix_len))?)
+        link.order.get(link.positions.get(&(wanted.ip, wanted.prefix_len))?)
     }
 
-    /// Those of an interface that have this IP address.
+    /// The addresses of an interface that have this IP address.
     pub(super) fn with_any_prefix(
         &self,
         ifindex: u32,
         ip: IpAddr,
-    ) -> impl Iterator<Item = &netlink::Address> {
+    ) -> impl Iterator<Item = &Address> {
         self.links.get(&ifindex).into_iter().flat_map(move |link| {
-            let places = link.places.range((ip, 0)..=(ip, u8::MAX));
-            places.filter_map(move |(_, place)| link.order.get(place))
+            let positions = link.positions.range((ip, 0)..=(ip, u8::MAX));
+            positions.filter_map(move |(_, position)| link.order.get(position))
         })
     }
 
     /// Whether we have added it exactly like this.
-    pub(super) fn is_set(&self, wanted: &netlink::Address) -> bool {
-        self.get(wanted).is_some_and(|there| {
+    pub(super) fn is_set(&self, wanted: &Address) -> bool {
+        self.get(wanted).is_some_and(|existing| {
             let flags = AddressFlags::SETTABLE;
-            there.is_ours()
-                && there.peer == wanted.peer
-                && (there.broadcast, there.scope) == (wanted.broadcast, wanted.scope)
-                && (there.flags & flags) == (wanted.flags & flags)
-                && wanted.label.as_ref().is_none_or(|label| there.label.as_ref() == Some(label))
-                && (there.preferred_lft, there.valid_lft)
+            existing.is_ours()
+                && existing.peer == wanted.peer
+                && (existing.broadcast, existing.scope) == (wanted.broadcast, wanted.scope)
+                && (existing.flags & flags) == (wanted.flags & flags)
+                && wanted.label.as_ref().is_none_or(|label| existing.label.as_ref() == Some(label))
+                && (existing.preferred_lft, existing.valid_lft)
                     == (wanted.preferred_lft, wanted.valid_lft)
         })
     }
@@ -97,16 +97,16 @@ impl Addresses {
         self.count.get(&ip).copied().unwrap_or(0)
     }
 
-    /// Those of all interfaces that have this IP address.
-    pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &netlink::Address> {
+    /// The addresses of all interfaces that have this IP address.
+    pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &Address> {
         self.links.keys().flat_map(move |&index| self.with_any_prefix(index, ip))
     }
 
-    pub(super) fn of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> + Clone {
+    pub(super) fn of(&self, ifindex: u32) -> impl Iterator<Item = &Address> + Clone {
         self.links.get(&ifindex).into_iter().flat_map(|link| link.order.values())
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &netlink::Address> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Address> {
         self.links.values().flat_map(|link| link.order.values())
     }
 }

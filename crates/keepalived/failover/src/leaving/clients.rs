@@ -1,4 +1,4 @@
-//! `standfast handover`: keeps clients waiting until a successor is known, and what has happened to the connections.
+//! `standfast handover`: keeps clients waiting until the successor and the fate of the connections are known.
 
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use vrrp::{Engine, Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, 
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
-pub(crate) struct Clients(Vec<Client>);
+pub(super) struct Clients(Vec<Client>);
 
 #[derive(Debug)]
 struct Client {
     routers: Vec<RouterId>,
-    /// Those that have no successor yet.
+    /// The routers that have no successor yet.
     awaited: Vec<RouterId>,
-    /// Its reply if all get one.
+    /// The reply if all routers get a successor.
     success: Option<Reply>,
     sender: SyncSender<Reply>,
 }
@@ -26,7 +26,7 @@ impl Clients {
         self.0.push(Client { awaited: routers.clone(), routers, success: None, sender });
     }
 
-    /// Notes how the handover has ended for a router. A failure ends the wait at once.
+    /// Records how the handover has ended for a router. A failure ends the wait at once.
     pub(super) fn note(&mut self, router: RouterId, reply: &Reply) {
         self.0.retain_mut(|client| {
             let Some(at) = client.awaited.iter().position(|it| *it == router) else { return true };
@@ -53,8 +53,8 @@ impl Clients {
         }
     }
 
-    /// Notes the event if it ends a handover. `router`: what the event has left of its router.
-    pub(crate) fn follow(
+    /// Records the event if it ends a handover. `router` returns the router's state after the event.
+    pub(super) fn follow(
         &mut self,
         event: &Event,
         router: impl FnOnce() -> Option<RouterSnapshot>,
@@ -63,11 +63,11 @@ impl Clients {
         let name = &event.name;
         let reply = match &event.kind {
             EventKind::Yielded { successor: Some(successor), after } => {
-                let doubt = router().as_ref().and_then(doubt).unwrap_or_default();
-                Reply::Done(format!("{successor} took over after {}{doubt}", seconds(*after)))
+                let warning = router().as_ref().and_then(successor_warning).unwrap_or_default();
+                Reply::Done(format!("{successor} took over after {}{warning}", seconds(*after)))
             }
             EventKind::Yielded { successor: None, after } => {
-                given_up(name, &format!("within {}", seconds(*after)))
+                released_without_successor(name, &format!("within {}", seconds(*after)))
             }
             EventKind::HandoverFailed { waited } => Reply::Error(format!(
                 "no node took over within {}: {name} stays MASTER on this node",
@@ -107,7 +107,7 @@ pub(super) fn reclaimed(
     })
 }
 
-/// The answer for a router that is handed over already. A handover that has failed must not succeed by being repeated.
+/// The reply for a router that is already handed over. A failed handover must not succeed by being repeated.
 pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     if all.routers.iter().any(|it| it.id == router && it.state == State::Fault) {
         return Reply::Done(format!(
@@ -118,15 +118,15 @@ pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     }
     let group = all.groups.iter().find(|group| group.members.contains(&router));
     let members = all.routers.iter().filter(|it| group.is_some_and(|g| g.members.contains(&it.id)));
-    let mut unheard = members.filter(|it| it.state == State::Backup && it.master.is_none());
-    match unheard.next() {
-        Some(member) => given_up(&member.name, "so far"),
+    let mut without_master = members.filter(|it| it.state == State::Backup && it.master.is_none());
+    match without_master.next() {
+        Some(member) => released_without_successor(&member.name, "so far"),
         None => Reply::Done(format!("{name} is handed over")),
     }
 }
 
-/// A member of a sync group has gone with the others, without a successor.
-fn given_up(name: &str, when: &str) -> Reply {
+/// The reply for a member of a sync group that was released with the others, without a successor.
+fn released_without_successor(name: &str, when: &str) -> Reply {
     Reply::Error(format!(
         "{name} was released, but no node was seen to take over {when}\n\
          the rest of its sync group has moved to a node that may not reach this network\n\
@@ -134,10 +134,10 @@ fn given_up(name: &str, when: &str) -> Reply {
     ))
 }
 
-/// What speaks against the successor. A BACKUP is silent, and an advert does not say why its priority is low. But
-/// where checks can move the addresses, a healthy node has more than this one would have with a failed check. And one
-/// that was heard before has not lost a weight since.
-fn doubt(router: &RouterSnapshot) -> Option<String> {
+/// A warning if the successor may be unhealthy. A BACKUP sends nothing, and an advert does not explain a low priority.
+/// But if checks can move the addresses, a healthy node has a higher priority than this one would with a failed check,
+/// and its priority has not dropped by a weight since it was first seen.
+fn successor_warning(router: &RouterSnapshot) -> Option<String> {
     let master = router.master.as_ref()?;
     let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));
     if theirs == 1 && router.terms.iter().all(|term| term.weight.is_none()) {
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_says_who_took_over_or_that_nobody_did() {
+    fn reply_names_the_successor_or_reports_that_there_is_none() {
         let mut handovers = Clients::default();
         let successor = Some("198.51.100.12".parse().unwrap());
         let after = Duration::from_millis(613);
@@ -205,17 +205,17 @@ mod tests {
                 Reply::Error("no node took over within 1.0 s: A stays MASTER on this node".into()),
             ),
         ] {
-            let (answer, answers) = sync_channel(1);
-            handovers.wait(vec![RouterId(1)], answer);
+            let (sender, replies) = sync_channel(1);
+            handovers.wait(vec![RouterId(1)], sender);
             handovers.follow(&event(2, kind.clone()), || None);
             handovers.follow(&event(1, EventKind::HandedOver), || None);
             handovers.reply_unless(|_| false);
-            assert!(answers.try_recv().is_err(), "another router, or not the end");
+            assert!(replies.try_recv().is_err(), "another router, or not the end");
             handovers.follow(&event(1, kind), || None);
             handovers.reply_unless(|_| true);
             assert_eq!(handovers.0.is_empty(), matches!(expected, Reply::Error(_)));
             handovers.reply_unless(|_| false);
-            assert_eq!(answers.try_recv(), Ok(expected));
+            assert_eq!(replies.try_recv(), Ok(expected));
             assert!(handovers.0.is_empty());
         }
     }

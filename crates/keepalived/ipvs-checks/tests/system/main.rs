@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
-/// So long a test waits for what must come.
+/// How long a test waits for an expected event.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Names the test that a child process runs.
@@ -57,13 +57,14 @@ fn main() -> ExitCode {
 type Test = (&'static str, fn());
 
 fn ip(arguments: &str) {
-    let status = Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is there");
+    let status =
+        Command::new("ip").args(arguments.split(' ')).status().expect("iproute2 is installed");
     assert!(status.success(), "ip {arguments}");
 }
 
 /// Rules of nftables, in the syntax of `nft -f`.
 fn nft(rules: &str) {
-    let status = Command::new("nft").arg(rules).status().expect("nftables is there");
+    let status = Command::new("nft").arg(rules).status().expect("nftables is installed");
     assert!(status.success(), "nft {rules}");
 }
 
@@ -73,8 +74,8 @@ fn run<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().block_on(&runtime, test)
 }
 
-/// Looks every 50 ms, without retries and warm-up.
-fn often() -> Timing {
+/// Probes every 50 ms, without retries and warm-up.
+fn fast_schedule() -> Timing {
     Timing {
         delay_loop: Duration::from_millis(50),
         retry: 0,
@@ -88,7 +89,7 @@ fn often() -> Timing {
     }
 }
 
-/// One check and what is heard of it.
+/// One check and its events.
 struct Watched {
     checkers: Checkers,
     events: UnboundedReceiver<Event>,
@@ -109,15 +110,15 @@ impl Watched {
         Self { checkers, events }
     }
 
-    /// The next thing that happens.
+    /// Waits for the next event.
     async fn change(&mut self) -> Change {
         let event = timeout(TEST_TIMEOUT, self.events.recv()).await.expect("an event in time");
-        let event = event.expect("the checks go on");
+        let event = event.expect("the checks are still running");
         assert_eq!(event.id, ID);
         event.change
     }
 
-    /// The next thing that happens is that it comes up.
+    /// Expects the check to come up next.
     async fn up(&mut self) -> probe::Success {
         match self.change().await {
             Change::Up(success) => success,
@@ -125,10 +126,10 @@ impl Watched {
         }
     }
 
-    /// The next thing that happens is that it goes down; the failure's text without its time.
+    /// Expects the check to go down next, and returns the failure's text without its duration.
     async fn down(&mut self) -> String {
         match self.change().await {
-            Change::Down { failure, .. } => timeless(&failure.to_string()),
+            Change::Down { failure, .. } => without_duration(&failure.to_string()),
             other => panic!("{other:?} instead of down"),
         }
     }
@@ -137,20 +138,20 @@ impl Watched {
         self.checkers.status(ID).map_or(0, |status| status.runs)
     }
 
-    /// Waits until it has looked so often again.
-    async fn looks(&self, count: u64) {
+    /// Waits for `count` more probes.
+    async fn await_probes(&self, count: u64) {
         let enough = self.runs() + count;
         let wait = async {
             while self.runs() < enough {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(TEST_TIMEOUT, wait).await.expect("looks in time");
+        timeout(TEST_TIMEOUT, wait).await.expect("probes in time");
     }
 }
 
 /// `connection refused by 127.0.0.1:80 after 3 ms` without its last part, which differs every time.
-fn timeless(text: &str) -> String {
+fn without_duration(text: &str) -> String {
     match text.rsplit_once(" after ") {
         // A script's timeout is a setting, not a measurement.
         Some(("timed out", _)) | None => text.to_owned(),

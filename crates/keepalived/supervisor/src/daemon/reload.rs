@@ -250,6 +250,7 @@ impl Supervisor {
         }
         self.save_configuration();
         self.publish_webhooks();
+        self.listen_for_proxies();
         self.watch_reload_time();
         let reason =
             Reason { by: self.reload_requester.take(), changes: self.reload_state.changes() };
