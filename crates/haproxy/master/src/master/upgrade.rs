@@ -177,11 +177,12 @@ impl Master {
                 (SocketEndpoint::from(&it.endpoint), interface, namespace, handover.keep(it))
             })
             .collect();
+        let workers = self.worker.get().into_iter().chain(&self.old_workers);
         let unresponsive = self.old_workers.iter().filter(|it| it.hang_timer().is_some());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
             sockets,
-            workers: self.workers().map(|it| it.hand_over(&mut handover)).collect(),
+            workers: workers.map(|it| it.hand_over(&mut handover)).collect(),
             unresponsive: unresponsive.map(|it| it.child.pid()).collect(),
             programs: self.programs.hand_over(&mut handover),
             states: self.states.as_ref().map(|it| handover.keep(it)),
