@@ -26,8 +26,6 @@ use sys::channel::Channel;
 use super::programs::ProgramEntry;
 use super::stderr;
 
-/// Message with one end of a socket pair: a client of the worker's runtime API.
-pub(super) const CLIENT: &[u8] = b"a";
 /// The maximum number of concurrent clients. Further ones wait.
 const MAX_CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
@@ -153,7 +151,6 @@ pub(super) struct WorkerEntry {
 /// Shared by the master and all clients.
 pub(super) type SharedCliState = Arc<Mutex<CliState>>;
 
-/// The initial state.
 pub(super) fn new_state() -> SharedCliState {
     let clients = AtomicUsize::new(0);
     let started = Instant::now();

@@ -1,8 +1,9 @@
 //! HAProxy's command line: options with a single dash, each with its own arguments.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sys::signals::Signal;
 
 /// The requested action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +84,7 @@ pub struct Options {
     pub(crate) master_api: Vec<String>,
     /// `--keepalived-conf`, which HAProxy does not have: the file that defines the virtual IPs.
     pub(crate) keepalived_conf: Option<PathBuf>,
-    /// `-dr`: unresolved server names are no errors.
+    /// `-dr`: unresolved server names are not errors.
     pub(crate) ignore_unresolved: bool,
     /// `-dW`: warnings are errors.
     pub(crate) zero_warning: bool,
@@ -115,6 +116,18 @@ impl Options {
     pub(crate) fn memory_bytes(&self) -> Option<u64> {
         self.memory.map(|megabytes| megabytes.saturating_mul(1 << 20))
     }
+
+    /// The processes of `-sf` and `-st`, each with the signal that stops it.
+    pub(crate) fn old_processes(&self) -> impl Iterator<Item = (u32, Signal)> {
+        let finish = self.finish.iter().map(|pid| (*pid, Signal::DumpData));
+        finish.chain(self.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
+    }
+}
+
+/// Whether a file that was read is a configuration file, and not a key, map or error page.
+pub fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
+    let is_part = haproxy_cfg::is_read_from_folder(file);
+    config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
 }
 
 /// Parses the command line, without the program's name.
@@ -128,7 +141,7 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
     while let Some(arg) = args.next() {
         let word = match arg.strip_prefix('-').ok_or(Usage)? {
             word @ ("vq" | "vqs" | "vqb") => word,
-            // HAProxy looks no further: `-cV`, `-vvv`, `-Ds`, `-pidfile`.
+            // HAProxy ignores the remaining letters: `-cV`, `-vvv`, `-Ds`, `-pidfile`.
             word if word.starts_with("vv") => "vv",
             word if word.starts_with(|first| "vDqVfpnmNLCSx".contains(first)) => &word[..1],
             word if word.starts_with("Ws") => "Ws",
@@ -182,7 +195,7 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
                 }
                 dump = Some(arguments.contains("line"));
             }
-            // Traces are HAProxy's own. The next word may say which.
+            // HAProxy's internal traces. The next word may select them.
             "dt" => _ = args.next_if(|next| !next.starts_with('-')),
             // Switches for HAProxy's implementation: memory, pollers, kTLS, CPU selection, traces.
             _ if has_no_effect(word) => {}
@@ -195,12 +208,12 @@ pub fn parse(args: &[String]) -> Result<Action, Usage> {
                     "cc" => condition = Some(value.to_owned()),
                     "C" => options.directory = Some(value.into()),
                     "p" => options.pid_file = Some(value.into()),
-                    "n" => options.maxconn = Some(number(value)?).filter(|most| *most > 0),
+                    "n" => options.maxconn = Some(number(value)?).filter(|max| *max > 0),
                     "L" => options.local_peer = Some(value.to_owned()),
                     "x" => options.sockets_from = Some(value.into()),
                     "-keepalived-conf" => options.keepalived_conf = Some(value.into()),
                     "S" => options.master_api.push(value.to_owned()),
-                    "m" => options.memory = Some(number(value)?).filter(|most| *most > 0),
+                    "m" => options.memory = Some(number(value)?).filter(|max| *max > 0),
                     "N" => options.proxy_maxconn = Some(number(value)?),
                     _ => return Err(Usage),
                 }
@@ -224,7 +237,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Result<T, Usage> {
     digits.parse().map_err(|_| Usage)
 }
 
-/// `-dM…`, `-de` and similar.
+/// Whether this is a debugging switch such as `-dM…` or `-de`, which is ignored.
 fn has_no_effect(word: &str) -> bool {
     let letter = word.strip_prefix('d').and_then(|rest| rest.chars().next());
     letter.is_some_and(|letter| "MepkvDTct".contains(letter))
@@ -240,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_units_and_test_tools_write_is_read() {
+    fn command_lines_of_units_and_test_tools_are_parsed() {
         let line = "-Ws -f a.cfg -f dir -p /run/x.pid -S /run/m.sock -dM -dt h1:error -m 100 -sf 12 13 -x s \
              --keepalived-conf k.conf -- b c";
         let Ok(Action::Run(options)) = read(line) else { panic!("not a run") };
@@ -254,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_end_at_a_letter_and_unknown_switches_of_debugging_are_plain_ones() {
+    fn number_suffix_is_ignored_and_unknown_debug_switch_means_debug() {
         let Ok(Action::Run(it)) = read("-f a -m 512M -N 7 -ds -dV -dR -4") else {
             panic!("not a run")
         };
@@ -263,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_letters_name_an_option() {
+    fn trailing_letters_of_an_option_are_ignored() {
         assert_eq!(read("-Wc -file a -pidfile b"), read("-W -f a -p b"));
         assert_eq!(read("-Wsx -f a"), read("-Ws -f a"));
         assert_eq!(read("-dv -dT -f a"), read("-f a"));
@@ -282,7 +295,23 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_shows_the_usage() {
+    fn keys_and_maps_are_not_configuration_files() {
+        let config_paths = ["/etc/haproxy/haproxy.cfg".into(), "/etc/haproxy/conf.d".into()];
+        let is_compared = |file: &str| is_configuration(Path::new(file), &config_paths);
+        assert!(
+            is_compared("/etc/haproxy/haproxy.cfg") && is_compared("/etc/haproxy/conf.d/web.cfg")
+        );
+        assert!(
+            !is_compared("/etc/haproxy/site.pem")
+                && !is_compared("/etc/haproxy/conf.d/certs/a.pem")
+        );
+        for name in ["site.pem", "tokens.map", ".hidden.cfg"] {
+            assert!(!is_compared(&format!("/etc/haproxy/conf.d/{name}")), "{name}");
+        }
+    }
+
+    #[test]
+    fn invalid_command_line_shows_the_usage() {
         for line in ["-f", "-zz x", "file", "-c", "-D", "-f a -n many", "-f a -sf 0"] {
             assert_eq!(read(line), Err(Usage), "{line}");
         }

@@ -17,23 +17,23 @@ use control::supervisor::fd;
 use journal::{Tail, directory, of_proxies, path};
 use sorting::Arrange as _;
 
-/// The hidden argument, in place of a role's name, that starts this process. The journal of the overrides and
-/// those of the daemon's roles follow.
+/// The hidden argument after `role` that starts this process. The paths of the overrides' journal and of the roles'
+/// journals follow.
 pub const JOURNAL_READER_WORD: &str = "journals";
 
-/// Time for the console to ask, and to read an answer.
+/// Timeout for the console to send a request or read a response.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the journals of the proxies are looked at while somebody follows them.
-const LOOK: Duration = Duration::from_millis(200);
-/// Stored events of proxies for who follows them.
-const STORED: usize = 500;
+/// Interval for polling the journals while a client follows them.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum number of stored events that a client receives.
+const MAX_STORED: usize = 500;
 
-/// Answers until the console hangs up; returns the exit status.
+/// Serves requests until the console disconnects; returns the exit status.
 pub fn run(journals: &[&str]) -> u8 {
     let journals = Journals::new(journals.iter().map(PathBuf::from).collect());
     match sys::inherited::take(fd::CHANNEL) {
         Ok(socket) => {
-            // A client that has gone needs no answer.
+            // A client that has disconnected needs no response.
             let _ = serve(UnixStream::from(socket), &journals);
             0
         }
@@ -44,22 +44,22 @@ pub fn run(journals: &[&str]) -> u8 {
     }
 }
 
-/// The files that there are.
+/// The locations of the journals.
 struct Journals {
     roles: Vec<PathBuf>,
-    /// Where proxies have theirs.
-    places: Vec<PathBuf>,
+    /// The directories that may contain journals of proxies.
+    directories: Vec<PathBuf>,
 }
 
 impl Journals {
-    /// Proxies have their journals in the usual place, or beside those of the roles.
+    /// Proxies have their journals in the default directory, or beside those of the roles.
     fn new(roles: Vec<PathBuf>) -> Self {
-        let mut places: Vec<PathBuf> =
+        let mut directories: Vec<PathBuf> =
             roles.iter().filter_map(|it| Some(it.parent()?.into())).collect();
-        places.push(directory());
-        places.arrange();
-        places.dedup();
-        Self { roles, places }
+        directories.push(directory());
+        directories.arrange();
+        directories.dedup();
+        Self { roles, directories }
     }
 
     /// The journals whose events no role streams.
@@ -68,7 +68,7 @@ impl Journals {
     }
 
     fn of_proxies(&self) -> Vec<PathBuf> {
-        self.places.iter().flat_map(|place: &PathBuf| of_proxies(place)).collect()
+        self.directories.iter().flat_map(|directory: &PathBuf| of_proxies(directory)).collect()
     }
 }
 
@@ -97,28 +97,28 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
 }
 
 fn stored(journals: &Journals) -> Vec<Record> {
-    let wanted = Wanted { most: Some(STORED), ..Wanted::default() };
+    let wanted = Wanted { most: Some(MAX_STORED), ..Wanted::default() };
     let mut records = records(journal::read_excerpt(&journals.streamed(), &wanted).entries);
     records.arrange_by_key(|record| record.seq);
     records
 }
 
-/// The events that somebody can go on from: the journal's own notes have no number.
+/// The events from which a client can resume. The journal's own notes have no sequence number.
 fn records(entries: Vec<Entry>) -> Vec<Record> {
     let events = entries.into_iter().filter_map(Entry::into_event);
     events.filter(|record| record.seq > 0).collect()
 }
 
-/// Writes the stored events with greater numbers, and then new ones until the console hangs up.
+/// Writes the stored events after `after`, and then new ones until the console disconnects.
 fn follow(stream: &mut UnixStream, journals: &Journals, after: u64) -> io::Result<()> {
     let tails = |path: PathBuf| (path.clone(), Tail::of(&path));
     let mut tails: BTreeMap<PathBuf, Tail> = journals.streamed().into_iter().map(tails).collect();
     let mut stored = stored(journals);
-    // What was written between both is in both.
+    // Events written between opening the tails and reading the stored ones appear in both.
     let known: HashSet<u64> = stored.iter().map(|record| record.seq).collect();
     stored.retain(|record| record.seq > after);
     write(stream, &Reply::Records(stored))?;
-    stream.set_read_timeout(Some(LOOK))?;
+    stream.set_read_timeout(Some(POLL_INTERVAL))?;
     let mut byte = [0];
     loop {
         match stream.read(&mut byte) {
@@ -151,10 +151,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_events_of_proxies_are_followed_as_those_of_a_role() {
+    fn proxy_events_are_streamed_like_those_of_a_role() {
         let directory = tempfile::tempdir().unwrap();
         let roles = vec![path(directory.path(), "failover", "")];
-        let journals = Journals { roles, places: vec![directory.path().to_owned()] };
+        let journals = Journals { roles, directories: vec![directory.path().to_owned()] };
         let line = |seq: u64| {
             let time = control::Timestamp::from_micros(seq);
             let record = journal::event(time, Severity::Info, "server-up", "x".to_owned());

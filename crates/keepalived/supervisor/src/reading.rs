@@ -32,12 +32,12 @@ pub struct Text {
     pub files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
     matches: BTreeMap<String, Vec<String>>,
-    /// What `${_RANDOM}` was made from; `None`: nothing was read yet.
+    /// The seed of `${_RANDOM}`; `None`: nothing was read yet.
     seed: Option<u64>,
 }
 
 impl Text {
-    /// The files that its `include` patterns match now, and did not match when it was read.
+    /// The files that the `include` patterns match now, but did not match when the text was read.
     pub fn new_includes(&self) -> impl Iterator<Item = String> {
         self.matches.iter().flat_map(|(pattern, before)| {
             let before: HashSet<&String> = before.iter().collect();
@@ -50,8 +50,8 @@ impl Text {
         Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
     }
 
-    /// The text that the daemon with this pid runs, with its passwords; this needs root. `None`: its version publishes
-    /// none.
+    /// The active text of the daemon with this pid, including passwords; this needs root. `None`: the daemon's version
+    /// does not publish it.
     pub fn of_daemon(pid: u32) -> io::Result<Option<Self>> {
         let name = PathBuf::from(format!("/memfd:{PUBLISHED} (deleted)"));
         let mut open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten().map(|it| it.path());
@@ -63,7 +63,7 @@ impl Text {
         Ok(Some(packed.unpack()))
     }
 
-    /// The patterns of its `include` lines.
+    /// The patterns of the `include` lines.
     pub fn patterns(&self) -> impl Iterator<Item = &str> {
         self.matches.keys().map(String::as_str)
     }
@@ -73,8 +73,8 @@ impl Text {
 /// rarely needed, and may have megabytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PackedText {
-    /// Its files are empty.
-    outline: Text,
+    /// The text without the contents of its files.
+    metadata: Text,
     contents: Vec<Box<[u8]>>,
     /// The total length of the files, in bytes.
     pub(crate) length: usize,
@@ -82,8 +82,8 @@ pub(crate) struct PackedText {
 
 impl PackedText {
     pub(crate) fn of(read: &Read) -> Self {
-        let mut outline = Text::of(read);
-        let length = outline.files.iter().map(|file| file.text.len()).sum();
+        let mut metadata = Text::of(read);
+        let length = metadata.files.iter().map(|file| file.text.len()).sum();
         let pack = |file: &mut ConfigurationFile| {
             let (text, mut packed) = (std::mem::take(&mut file.text), Vec::new());
             // Reading from memory cannot fail.
@@ -91,8 +91,8 @@ impl PackedText {
                 DeflateEncoder::new(text.as_bytes(), Compression::fast()).read_to_end(&mut packed);
             packed.into()
         };
-        let contents = outline.files.iter_mut().map(pack).collect();
-        Self { outline, contents, length }
+        let contents = metadata.files.iter_mut().map(pack).collect();
+        Self { metadata, contents, length }
     }
 
     /// Puts a copy into a memfd, where [`Text::of_daemon`] finds it as long as the result is kept.
@@ -101,16 +101,15 @@ impl PackedText {
     }
 
     pub(crate) fn unpack(&self) -> Text {
-        let mut text = self.outline.clone();
+        let mut text = self.metadata.clone();
         for (file, packed) in text.files.iter_mut().zip(&self.contents) {
-            // The data is our own.
+            // The data was compressed by this program, so it is valid.
             let _ = DeflateDecoder::new(&**packed).read_to_string(&mut file.text);
         }
         text
     }
 }
 
-/// The files of a configuration.
 pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
@@ -119,44 +118,44 @@ pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
     sources.files().map(|(_, it)| file(it)).collect()
 }
 
-/// A configuration after reading.
+/// A loaded configuration with its sources and findings.
 pub struct Read {
     pub model: Model,
     pub(crate) sources: SourceMap,
     matches: BTreeMap<String, Vec<String>>,
     seed: u64,
     pub(crate) findings: Vec<Diagnostic>,
-    /// Whether it is empty.
+    /// The configuration has no statements.
     pub(crate) is_empty: bool,
     /// Virtual routers that are too incomplete for the model.
     unusable: Vec<String>,
 }
 
 impl Read {
-    /// Why it cannot be run, if so. Keepalived exits with status 2 in these cases.
+    /// Why the configuration cannot be run, if so. Keepalived exits with status 2 in these cases.
     pub(crate) fn refusal(&self) -> Option<String> {
         let error = self.fatal_error().map(|it| Public::new(&self.sources).line(it));
         error.or_else(|| Some(format!("vrrp_instance {} cannot be used", self.unusable.first()?)))
     }
 
-    /// The first finding with which it cannot be run.
+    /// The first finding that prevents running the configuration.
     pub(crate) fn fatal_error(&self) -> Option<&Diagnostic> {
-        let stops = |finding: &&Diagnostic| {
+        let is_fatal = |finding: &&Diagnostic| {
             finding.class == Class::Fatal
                 || finding.class == Class::Unreadable
                 || is_limit(finding)
                 || finding.code == Code::Language(Language::DuplicateVrid)
         };
-        self.findings.iter().find(stops)
+        self.findings.iter().find(is_fatal)
     }
 
     /// Whether a required include file is missing: Keepalived has an exit status for that.
-    pub(crate) fn lacks_a_file(&self) -> bool {
+    pub(crate) fn has_unreadable_file(&self) -> bool {
         self.findings.iter().any(|finding| finding.class == Class::Unreadable)
     }
 
-    /// Its errors: a reload must not add any. Unknown keywords are included: with `prioritty 150`
-    /// the priority would otherwise silently be the default.
+    /// The errors, to which a reload must not add any. Unknown keywords are included: with `prioritty 150` the priority
+    /// would otherwise silently be the default.
     pub(crate) fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
         self.findings.iter().filter(|finding| {
             finding.severity == Severity::Error && finding.class != Class::Unnoticed
@@ -184,8 +183,8 @@ pub fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
 pub struct Opened {
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
-    /// What is read instead of the files that it has.
-    earlier: Text,
+    /// A stored text, whose files take precedence over those on disk.
+    stored: Text,
     matches: RefCell<BTreeMap<String, Vec<String>>>,
     /// Reading a large file needs much memory.
     _steps: Option<LargeSteps>,
@@ -199,25 +198,24 @@ impl Opened {
         Ok(Self {
             path: path.to_owned(),
             main: Cell::new(Some(text)),
-            earlier: Text::default(),
+            stored: Text::default(),
             matches: RefCell::default(),
             _steps: steps,
         })
     }
 
-    /// A text that was read before; `None` if it has no file.
-    fn earlier(text: Text) -> Option<Self> {
+    /// Reads from a stored text; `None` if it has no file.
+    fn stored(text: Text) -> Option<Self> {
         let path = PathBuf::from(&text.files.first()?.path);
         let steps = LargeSteps::to_read(text.files.iter().map(|file| file.text.len()).sum());
         let (main, matches) = (Cell::default(), RefCell::default());
-        Some(Self { path, main, earlier: text, matches, _steps: steps })
+        Some(Self { path, main, stored: text, matches, _steps: steps })
     }
 
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Loads the configuration.
     pub fn load(&self, options: &LoadOptions) -> Loaded {
         keepalived_conf::load(self, &self.path, options)
     }
@@ -230,14 +228,14 @@ impl FileSystem for Opened {
         {
             return Ok(bytes);
         }
-        match self.earlier.files.iter().find(|file| Path::new(&file.path) == path) {
+        match self.stored.files.iter().find(|file| Path::new(&file.path) == path) {
             Some(file) => Ok(file.text.clone().into_bytes()),
             None => PlainFiles.read(path),
         }
     }
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {
-        let found = match self.earlier.matches.get(pattern) {
+        let found = match self.stored.matches.get(pattern) {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
             None => PlainFiles.glob(pattern),
         };
@@ -258,7 +256,7 @@ impl FileSystem for Opened {
 /// Reads a configuration.
 ///
 /// # Errors
-/// The main file cannot be read: a sentence.
+/// The main file cannot be read.
 pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let opened = Opened::new(&absolute).map_err(|error| {
@@ -267,20 +265,20 @@ pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
     Ok(read_opened(&opened, options))
 }
 
-/// Reads a text again, whatever has become of its files; `None` if it has no file.
+/// Loads a stored text, regardless of the current state of its files; `None` if it has no file.
 pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
-    Some(read_opened(&Opened::earlier(text)?, options))
+    Some(read_opened(&Opened::stored(text)?, options))
 }
 
 fn read_opened(opened: &Opened, options: &Options) -> Read {
     let mut load = load_options(options.config_id.as_deref(), options.all_includes);
-    load.seed = opened.earlier.seed.unwrap_or(load.seed);
+    load.seed = opened.stored.seed.unwrap_or(load.seed);
     let names = MachineNames::default();
-    let mut read = once(opened, &load, &names);
+    let mut read = load_once(opened, &load, &names);
     if let Some(seed) = read.model.global.random_seed {
         // Load again, now that the random seed is known.
         load.seed = u64::from(seed);
-        read = once(opened, &load, &names);
+        read = load_once(opened, &load, &names);
     }
     render::sort(&mut read.findings, &read.sources);
     read.model.global.umask = options.umask.unwrap_or(read.model.global.umask);
@@ -294,17 +292,18 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
     read
 }
 
-fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
+fn load_once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
-    // A folder with a file for each instance may have lost its last one.
-    let is_vacant = |(pattern, files): (&String, &Vec<String>)| {
+    // A directory with one file per instance is empty on purpose once its last instance is removed.
+    let is_empty_glob = |(pattern, files): (&String, &Vec<String>)| {
         files.is_empty() && pattern.contains(['*', '?', '['])
     };
-    let is_empty =
-        tree.items.is_empty() && !findings.iter().any(is_limit) && !matches.iter().any(is_vacant);
+    let is_empty = tree.items.is_empty()
+        && !findings.iter().any(is_limit)
+        && !matches.iter().any(is_empty_glob);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
-    // One without exactly one name is reported and left out; the others run.
+    // An instance without exactly one name is reported and left out; the others run.
     let routers = routers.filter(|router| router.args.len() == 1);
     let mut unusable: Vec<String> = routers.filter_map(|r| Some(r.arg(0)?.to_string())).collect();
     let lowered = keepalived_conf::lower::consume(tree, names);
@@ -346,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_can_be_read_again_when_its_files_are_others() {
+    fn stored_text_loads_after_its_files_have_changed() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         let router = |name: &str, vip: u8| {
@@ -365,7 +364,7 @@ mod tests {
         std::fs::remove_file(at("main")).unwrap();
         std::fs::write(at("more/b.conf"), router("B", 3)).unwrap();
         std::fs::write(at("more/c.conf"), router("C", 4)).unwrap();
-        // Twice: what was read again can be left to the next program too.
+        // Read twice: a text that was inherited in one upgrade must survive the next one too.
         let second = read_again(Text::of(&first), &options).unwrap();
         let third = read_again(Text::of(&second), &options).unwrap();
         assert_eq!(third.model.vrrp.len(), 2);

@@ -88,7 +88,7 @@ impl Supervisor {
         args: &[OsString],
         client: UnixStream,
     ) -> io::Result<bool> {
-        if self.known.abandoned().len() >= MAX_READERS {
+        if self.lookups.abandoned().len() >= MAX_READERS {
             return Ok(false);
         }
         let child = Command::itself()
@@ -99,7 +99,7 @@ impl Supervisor {
             .deaf()
             .spawn()
             .map_err(io::Error::other)?;
-        self.known.reap_later(child);
+        self.lookups.reap_later(child);
         Ok(true)
     }
 }

@@ -19,39 +19,43 @@ use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
 
-use super::kind::Kind;
 use super::role::{self, Role};
+use super::role_table::RoleKind;
 use super::settings::Settings;
 use super::{Supervisor, process_name};
 use crate::machine::{self, ThisMachine};
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
-const TAKEOVER: Duration = Duration::from_secs(30);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is no new error in the next configuration: the errors of this one, without their positions, and what the
-/// machine lacks that this one needs too.
+/// The errors that do not count as new in the next configuration: those of this one, without their positions, and those
+/// that its own requirements would cause.
 pub(super) fn known_errors(read: &Read) -> HashSet<String> {
-    let needs = needs(&read.model).map(|need| need.to_string());
+    let requirements = requirements(&read.model).map(|requirement| requirement.to_string());
     let sections = sections(&read.model).map(|(_, error)| error);
-    read.errors().map(|finding| finding.message.clone()).chain(needs).chain(sections).collect()
+    read.errors()
+        .map(|finding| finding.message.clone())
+        .chain(requirements)
+        .chain(sections)
+        .collect()
 }
 
-/// The errors of the first configuration, and what the machine lacks for it.
+/// The errors of the first configuration, including its unmet requirements.
 pub(super) fn first_errors(read: &Read) -> HashSet<String> {
     read.errors().map(|finding| finding.message.clone()).chain(missing(&read.model)).collect()
 }
 
-/// What instances need of the machine: most go to FAULT without it.
+/// What an instance requires of the machine. Most instances go to FAULT without it.
 #[derive(Clone, Copy)]
-enum Need<'a> {
+enum Requirement<'a> {
     Interface(&'a str),
-    /// The source of its adverts, and the keyword that says so.
+    /// The source address of adverts, and the keyword that sets it.
     Source(&'static str, IpAddr),
 }
 
-impl fmt::Display for Need<'_> {
-    /// What is said when it is missing.
+impl fmt::Display for Requirement<'_> {
+    /// The error message for a requirement that is not met.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Interface(name) => {
@@ -64,36 +68,36 @@ impl fmt::Display for Need<'_> {
     }
 }
 
-fn needs(model: &Model) -> impl Iterator<Item = Need<'_>> {
+fn requirements(model: &Model) -> impl Iterator<Item = Requirement<'_>> {
     let is_own = |name: &&str| model.own_devices().any(|own| own == *name);
     let interfaces = model.interfaces().into_iter().filter(move |name| !is_own(name));
-    let speakers = model.vrrp.iter().filter_map(|it| match it.transport.is_unicast() {
+    let senders = model.vrrp.iter().filter_map(|it| match it.transport.is_unicast() {
         true => Some(("unicast_src_ip", it)),
         false => it.track_source.then_some(("mcast_src_ip", it)),
     });
     let is_static = |address| model.static_addresses.iter().any(|it| it.ip() == address);
-    let sources = speakers.filter_map(move |(keyword, it)| {
+    let sources = senders.filter_map(move |(keyword, it)| {
         let address = it.source.filter(|&ip| !it.brings(ip) && !is_static(ip))?;
-        Some(Need::Source(keyword, address))
+        Some(Requirement::Source(keyword, address))
     });
-    interfaces.map(Need::Interface).chain(sources)
+    interfaces.map(Requirement::Interface).chain(sources)
 }
 
-/// What is needed may appear later; but if it is missing in a new text, that is probably misspelt, or the file of
-/// another node.
+/// The error messages for the requirements that this machine does not meet. An interface or address may appear later,
+/// but in a new configuration it is probably misspelt, or the file belongs to another node.
 pub fn missing(model: &Model) -> Vec<String> {
     if model.global.dynamic_interfaces.is_some() {
         return Vec::new();
     }
     let (machine, addresses) = (ThisMachine::default(), machine::addresses());
-    let is_missing = |need: &Need<'_>| match need {
-        Need::Interface(name) => matches!(machine.interface(name), Interface::Missing),
-        Need::Source(_, address) => !addresses.is_empty() && !addresses.contains(address),
+    let is_missing = |requirement: &Requirement<'_>| match requirement {
+        Requirement::Interface(name) => matches!(machine.interface(name), Interface::Missing),
+        Requirement::Source(_, address) => !addresses.is_empty() && !addresses.contains(address),
     };
-    needs(model).filter(is_missing).map(|need| need.to_string()).collect()
+    requirements(model).filter(is_missing).map(|requirement| requirement.to_string()).collect()
 }
 
-/// The sections that `track_proxy` names, each with what is said when it is missing.
+/// The sections that `track_proxy` names, each with the error message for its absence.
 fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
     model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
         let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
@@ -104,22 +108,22 @@ fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
 }
 
 impl Supervisor {
-    /// SIGHUP.
+    /// Starts a reload, or queues one behind the current reload or upgrade.
     pub(super) fn reload(&mut self) {
         if self.stopping {
             return;
         }
         if self.reloading.is_some() || self.upgrading.is_some() {
-            self.reload_again = true;
+            self.is_reload_due = true;
             return;
         }
         log::info!("Reloading ...");
-        self.orders.begin();
+        self.reload_state.start();
         process::systemd::reloading();
         self.touch_reload_file(true);
         let refused = match sys::panics::contained(|| self.read_and_check()) {
             Err(error) | Ok(Err(error)) => Some(error),
-            Ok(Ok(read)) => self.inquire(read),
+            Ok(Ok(read)) => self.start_reload_query(read),
         };
         sys::memory::give_back();
         if let Some(reason) = refused {
@@ -127,27 +131,27 @@ impl Supervisor {
         }
     }
 
-    /// The new configuration, or why its text is refused. Nothing that runs is changed.
+    /// The new configuration, or why its text is refused. The active configuration does not change.
     fn read_and_check(&mut self) -> Result<Read, String> {
         let read = reading::read(&self.options.config, &self.options)?;
         reading::log_findings(&read);
         self.write_findings(&read);
-        self.orders.compare(&read.sources);
-        self.orders.error = self.error_in_full(&read);
-        self.objection(&read).map_or(Ok(read), Err)
+        self.reload_state.compare(&read.sources);
+        self.reload_state.error = self.unredacted_error(&read);
+        self.refusal_reason(&read).map_or(Ok(read), Err)
     }
 
     /// Reports why a reload was refused.
     pub(super) fn report_refusal(&mut self, reason: &str) {
-        self.orders.trouble = Some(reason.to_owned());
-        if !self.roles.iter().any(Role::runs) {
+        self.reload_state.failure = Some(reason.to_owned());
+        if !self.roles.iter().any(Role::is_running) {
             log::error!("Reload refused, the running configuration stays active: {reason}");
         }
         // The roles log it and store it for `standfast status`.
         for role in &mut self.roles {
             role.refuse(reason.to_owned());
         }
-        self.reload_done();
+        self.finish_reload();
     }
 
     /// `reload_check_config LOGFILE`: every reload is checked anyway; this writes the findings to a
@@ -156,7 +160,7 @@ impl Supervisor {
         let Some(path) = &self.settings.check_log else { return };
         let public = Public::new(&read.sources);
         let text: String = read.findings.iter().map(|it| public.line(it) + "\n").collect();
-        // Only those of the last reload: scripts take an empty file for a good one.
+        // Keep only the findings of the last reload: scripts take an empty file for success.
         let file = sys::fsafe::append(path, 0o600).and_then(|file| file.set_len(0).map(|()| file));
         if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
             log::warn!("reload_check_config: {}: {error}", path.display());
@@ -168,14 +172,14 @@ impl Supervisor {
         read.errors().find(|error| !self.known_errors.contains(&error.message))
     }
 
-    /// For root: the finding for which a configuration is refused, with the values that it quotes.
-    pub(super) fn error_in_full(&self, read: &Read) -> Option<String> {
+    /// For root: the finding for which a configuration is refused, including the values that it quotes.
+    pub(super) fn unredacted_error(&self, read: &Read) -> Option<String> {
         let error = read.fatal_error().or_else(|| self.new_error(read))?;
         Some(findings::render::line(error, &read.sources))
     }
 
-    /// Why a configuration is refused, if it is. This is published.
-    pub(super) fn objection(&self, read: &Read) -> Option<String> {
+    /// Why a configuration is refused, if it is. Unprivileged clients see this text.
+    pub(super) fn refusal_reason(&self, read: &Read) -> Option<String> {
         let path = self.options.config.display();
         if read.is_empty && self.settings.wants_essential() {
             return Some(format!("{path} is empty"));
@@ -190,12 +194,12 @@ impl Supervisor {
                     .map(|error| format!("{path}: {error}"))
             })
             .or_else(|| {
-                self.unchangeable(&Settings::of(&read.model)).map(|what| format!("{path}: {what}"))
+                self.needs_restart(&Settings::of(&read.model)).map(|what| format!("{path}: {what}"))
             })
     }
 
-    /// A newly tracked section that the running proxies do not have. Only then they are asked, which takes half a
-    /// second if one hangs. Where none answers, nothing can be said of the name.
+    /// The error for a newly tracked section that no running proxy has. The proxies are queried only for new sections,
+    /// because a hung one takes half a second. If no proxy responds, the name is accepted.
     fn unknown_section(&self, model: &Model) -> Option<String> {
         let mut new =
             sections(model).filter(|(_, error)| !self.known_errors.contains(error)).peekable();
@@ -206,8 +210,8 @@ impl Supervisor {
         Some(error)
     }
 
-    /// Warns about changed settings that need a restart.
-    fn unchangeable(&self, new: &Settings) -> Option<String> {
+    /// The error for a changed setting that needs a restart.
+    fn needs_restart(&self, new: &Settings) -> Option<String> {
         for (what, changed) in [
             ("net_namespace", new.namespace != self.settings.namespace),
             ("net_namespace_ipvs", new.ipvs_namespace != self.settings.ipvs_namespace),
@@ -220,87 +224,87 @@ impl Supervisor {
         None
     }
 
-    /// Sends a valid configuration to the roles. Returns why this failed.
-    pub(super) fn accept(&mut self, read: &Read) -> Option<String> {
+    /// Sends a valid configuration to the roles. Returns the reason on failure.
+    pub(super) fn apply_configuration(&mut self, read: &Read) -> Option<String> {
         let settings = Settings::of(&read.model);
-        let shares: io::Result<Vec<_>> =
-            Kind::all().into_iter().map(|kind| role::share(&read.model, kind)).collect();
-        let shares = match shares {
-            Ok(shares) => shares,
+        let configurations: io::Result<Vec<_>> =
+            RoleKind::all().into_iter().map(|kind| role::seal_config(&read.model, kind)).collect();
+        let configurations = match configurations {
+            Ok(configurations) => configurations,
             Err(error) => return Some(error.to_string()),
         };
         for notice in &settings.notices {
             log::error!("{notice}");
         }
-        self.orders.runs(read);
-        self.accepted_errors.extend(self.known.missed().cloned());
+        self.reload_state.set_running(read);
+        self.accepted_errors.extend(self.lookups.missing_in_use().cloned());
         self.known_errors = &known_errors(read) | &self.accepted_errors;
         sys::fsafe::set_umask(settings.umask);
         self.rename_processes(&settings);
         self.settings = settings;
         self.hold_fifos();
         self.generation += 1;
-        for (role, share) in self.roles.iter_mut().zip(shares) {
-            role.configure(share);
-            role.addresses = (role.kind.listens)(&read.model, &self.paths);
+        for (role, configuration) in self.roles.iter_mut().zip(configurations) {
+            role.configure(configuration);
+            role.addresses = (role.kind.listen_addresses)(&read.model, &self.paths);
         }
-        self.save();
+        self.save_configuration();
         self.publish_webhooks();
         self.listen_for_proxies();
         self.watch_reload_time();
-        let reason = Reason { by: self.asked_by.take(), changes: self.orders.changes() };
+        let reason =
+            Reason { by: self.reload_requester.take(), changes: self.reload_state.changes() };
         for role in &self.roles {
-            role.tell(&ToRole::Because(reason.clone()));
+            role.send(&ToRole::Because(reason.clone()));
         }
-        self.pass_on_to_all();
+        self.send_configurations();
         None
     }
 
-    /// Gives the processes the names of new settings: monitors look for them.
+    /// Applies the process names of new settings, because monitoring searches for them.
     fn rename_processes(&self, new: &Settings) {
         sys::process::set_name(&new.name.clone().unwrap_or_else(process_name));
         for role in &self.roles {
             let name = new.name_of(role.kind);
             if name != self.settings.name_of(role.kind) {
-                role.tell(&ToRole::Name { name: name.map_or_else(process_name, str::to_owned) });
+                role.send(&ToRole::Name { name: name.map_or_else(process_name, str::to_owned) });
             }
         }
     }
 
     /// Sends all roles their new configuration.
-    pub(super) fn pass_on_to_all(&mut self) {
-        for kind in Kind::all() {
-            self.pass_on(kind);
+    pub(super) fn send_configurations(&mut self) {
+        for kind in RoleKind::all() {
+            self.send_configuration(kind);
         }
-        self.reloading = Some(self.events.now() + TAKEOVER.as_nanos() as u64);
-        self.reload_done_if_answered();
+        self.reloading = Some(self.events.now() + APPLY_TIMEOUT.as_nanos() as u64);
+        self.finish_reload_if_done();
     }
 
     /// Sends one role its new configuration.
-    pub(super) fn pass_on(&mut self, kind: Kind) {
+    pub(super) fn send_configuration(&mut self, kind: RoleKind) {
         let wanted = self.wants(kind);
         let (generation, group) = (self.generation, self.settings.api_group_id);
         let role = self.role_mut(kind);
         if role.retiring {
-            // It is stopping. If it is needed again, it restarts with the new configuration.
+            // The role is stopping. If it is needed again, it restarts with the new configuration.
             return;
         }
-        if role.runs() {
+        if role.is_running() {
             role.listen(group);
         }
         if let Some(process) = &role.process {
-            // Also if it is not needed any more: it removes everything as in any reload, and then
-            // stops.
+            // A role that is no longer needed gets it too: it removes its objects as in any reload, and then stops.
             match process.reload(generation, &role.configuration, &role.sockets) {
-                Ok(()) => role.taking_over = !kind.is_on_demand,
+                Ok(()) => role.is_reloading = !kind.is_on_demand,
                 Err(error) => {
-                    log::error!("cannot send the configuration to the {} role: {error}", kind.word);
+                    log::error!("cannot send the configuration to the {} role: {error}", kind.name);
                 }
             }
         } else if wanted {
             role.restarts.reset_backoff();
-            // If it is about to restart, it gets the new configuration then.
-            role.taking_over = role.applied.is_some();
+            // A role that is about to restart gets the new configuration then.
+            role.is_reloading = role.applied.is_some();
             if role.start_at.is_none() || !kind.is_essential {
                 role.start_at = Some(0);
             }
@@ -313,78 +317,79 @@ impl Supervisor {
         }
     }
 
-    /// A role has applied the new configuration, or will when it starts.
-    pub(super) fn taken_over(&mut self, kind: Kind) {
+    /// Records that a role has applied the new configuration, or will when it starts.
+    pub(super) fn handle_role_reloaded(&mut self, kind: RoleKind) {
         let role = self.role_mut(kind);
-        if !std::mem::take(&mut role.taking_over) {
+        if !std::mem::take(&mut role.is_reloading) {
             return;
         }
-        if role.runs() && !self.wants(kind) {
+        if role.is_running() && !self.wants(kind) {
             self.retire(kind);
         }
-        self.reload_done_if_answered();
+        self.finish_reload_if_done();
     }
 
-    pub(super) fn reload_done_if_answered(&mut self) {
-        let waits = self.known.delays_reload() || self.roles.iter().any(|role| role.taking_over);
+    pub(super) fn finish_reload_if_done(&mut self) {
+        let waits = self.lookups.delays_reload() || self.roles.iter().any(|role| role.is_reloading);
         if self.reloading.is_some() && !waits {
-            self.reload_done();
+            self.finish_reload();
         }
     }
 
-    /// The reload timed out: another one is accepted.
-    pub(super) fn reload_took_too_long(&mut self) {
-        // It ends below, and not in `taken_over`: its end may be the beginning of the next one.
+    /// Ends a reload that has timed out, so that another one can start.
+    pub(super) fn handle_reload_timeout(&mut self) {
+        // Finish the reload below and not for one of the roles, because finishing may start the next reload.
         self.reloading = None;
-        for kind in Kind::all() {
-            if self.role(kind).taking_over {
+        for kind in RoleKind::all() {
+            if self.role(kind).is_reloading {
                 let reason =
-                    format!("the {} role did not apply the configuration in time", kind.word);
+                    format!("the {} role did not apply the configuration in time", kind.name);
                 log::error!("{reason}");
-                self.orders.trouble = Some(reason);
-                self.taken_over(kind);
+                self.reload_state.failure = Some(reason);
+                self.handle_role_reloaded(kind);
             }
         }
-        self.reload_done();
+        self.finish_reload();
     }
 
-    /// All roles have finished.
-    fn reload_done(&mut self) {
+    /// Reports the result of the reload, and starts the next one if it is queued.
+    fn finish_reload(&mut self) {
         self.reloading = None;
         self.touch_reload_file(false);
         process::systemd::ready();
-        let (askers, verdict) = self.orders.end(self.generation);
-        for asker in askers {
-            self.answer(asker, &verdict);
+        let (requesters, verdict) = self.reload_state.finish(self.generation);
+        for requester in requesters {
+            self.respond(requester, &verdict);
         }
-        if std::mem::take(&mut self.reload_again) {
+        if std::mem::take(&mut self.is_reload_due) {
             self.reload();
         }
     }
 
-    /// A daemon that was killed during a reload has left `reload_file`, and scripts wait until it is gone.
+    /// Removes a `reload_file` left by a daemon that was killed during a reload. Scripts wait until it is gone.
     pub(super) fn remove_stale_reload_file(&self) {
         if let Some(path) = &self.settings.reload_file {
             let _ = std::fs::remove_file(path);
         }
     }
 
-    /// `reload_file` exists during a reload.
-    fn touch_reload_file(&mut self, begins: bool) {
-        // The new configuration may name another one.
-        let path = if begins { self.settings.reload_file.clone() } else { self.reload_file.take() };
+    /// Creates `reload_file` at the start of a reload, and removes it at the end.
+    fn touch_reload_file(&mut self, is_start: bool) {
+        // The new configuration may name another file.
+        let path =
+            if is_start { self.settings.reload_file.clone() } else { self.reload_file.take() };
         let Some(path) = path else { return };
-        let done = match begins {
+        let done = match is_start {
             true => sys::fsafe::replace(&path, b"", 0o600),
             false => std::fs::remove_file(&path),
         };
         if let Err(error) = done {
             log::debug!("{}: {error}", path.display());
         }
-        self.reload_file = begins.then_some(path);
+        self.reload_file = is_start.then_some(path);
     }
 
-    /// The proxies of this machine call the same webhooks.
+    /// Publishes the webhooks for the proxies of this machine, which call them too.
     pub(super) fn publish_webhooks(&self) {
         if let Err(error) = Published::of(&self.options.config).set(&self.settings.webhooks) {
             log::warn!(
@@ -395,27 +400,27 @@ impl Supervisor {
     }
 
     /// `config_save_dir`: saves each applied configuration with a timestamp.
-    pub(super) fn save(&self) {
+    pub(super) fn save_configuration(&self) {
         let Some(directory) = &self.settings.save_dir else { return };
-        let stamp = SystemTime::now()
+        let timestamp = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .map_or(0, |since| since.as_secs());
-        let files = self.orders.running().files;
+        let files = self.reload_state.running().files;
         let Some((main, included)) = files.split_first() else { return };
-        // If it cannot be made, writing into it says why.
+        // If this fails, writing the file reports the error.
         let _ = sys::fsafe::make_directory(directory, 0o700);
-        let write = |ending: &str, text: &[u8]| {
-            let name = format!("keepalived.conf.{stamp}.{}{ending}", self.generation);
+        let write = |suffix: &str, text: &[u8]| {
+            let name = format!("keepalived.conf.{timestamp}.{}{suffix}", self.generation);
             let path = directory.join(name);
             if let Err(error) = sys::fsafe::replace(&path, text, 0o600) {
                 log::warn!("config_save_dir: {}: {error}", path.display());
             }
         };
-        // Byte for byte, unless `-f` has a pattern.
+        // Save an exact copy, unless `-f` is a pattern.
         let bytes = sys::fsafe::read(&self.options.config);
         write("", bytes.as_deref().unwrap_or(main.text.as_bytes()));
         if !included.is_empty() {
-            write(".included", super::orders::text(included).as_bytes());
+            write(".included", super::requests::text(included).as_bytes());
         }
     }
 }

@@ -14,16 +14,15 @@ use crate::calendar::{at_local, at_utc};
 /// Event loop token: the file has changed.
 pub(super) const RELOAD_TIME: Token = Token(7);
 
-/// How long to wait at once: the wall clock may be set meanwhile.
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// The longest single wait, because the wall clock may be set meanwhile.
+const MAX_WAIT: Duration = Duration::from_secs(10);
 const DAY: u64 = 24 * 3600;
 
 /// `reload_time_file` and `reload_repeat`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReloadTime {
-    /// The file.
     pub(crate) file: PathBuf,
-    /// It stays after the reload, and a time without a date holds every day.
+    /// The file is kept after the reload, and a time without a date applies every day.
     pub(crate) repeat: bool,
 }
 
@@ -37,18 +36,18 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// When [`Supervisor::scheduled_reload`] is due, on the event loop's clock.
+    /// When [`Supervisor::reload_if_scheduled`] is due, on the event loop's clock.
     pub(super) fn poll_timeout(&self, now: u64) -> Option<u64> {
         let left = Duration::from_secs(self.at?).saturating_sub(sys::clock::unix_now());
-        Some(now + left.min(LONGEST_WAIT).as_nanos() as u64)
+        Some(now + left.min(MAX_WAIT).as_nanos() as u64)
     }
 }
 
 impl Supervisor {
-    /// Takes up the settings of a new configuration, and what the file says now.
+    /// Applies the settings of a new configuration, and reads the file.
     pub(super) fn watch_reload_time(&mut self) {
         let wanted = &self.settings.reload_time;
-        if self.schedule.watched.as_ref().map(|(known, _)| known) != wanted.as_ref() {
+        if self.schedule.watched.as_ref().map(|(current, _)| current) != wanted.as_ref() {
             if let Some((_, Some(watch))) = self.schedule.watched.take() {
                 let _ = self.events.deregister(&watch);
             }
@@ -70,8 +69,8 @@ impl Supervisor {
         self.read_reload_time();
     }
 
-    /// The file may have changed.
-    pub(super) fn reload_time_changed(&mut self) {
+    /// Rereads the file if it has changed.
+    pub(super) fn handle_reload_time_change(&mut self) {
         let watch = self.schedule.watched.as_mut().and_then(|(_, watch)| watch.as_mut());
         if watch.is_some_and(|watch| !watch.changed().is_empty()) {
             self.read_reload_time();
@@ -112,15 +111,15 @@ impl Supervisor {
         self.schedule.at = at;
     }
 
-    /// Reloads if it is time.
-    pub(super) fn scheduled_reload(&mut self) {
+    /// Reloads if the scheduled time has come.
+    pub(super) fn reload_if_scheduled(&mut self) {
         if self.stopping || self.schedule.at.is_none_or(|at| sys::clock::unix_now().as_secs() < at)
         {
             return;
         }
         self.schedule.at = None;
         let Some((ReloadTime { file, repeat }, _)) = &self.schedule.watched else { return };
-        self.asked_by = Some(format!("reload_time_file {}", file.display()));
+        self.reload_requester = Some(format!("reload_time_file {}", file.display()));
         if !repeat && let Err(error) = std::fs::remove_file(file) {
             log::warn!("reload_time_file: cannot remove {}: {error}", file.display());
         }
@@ -130,13 +129,13 @@ impl Supervisor {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    const LONGEST: usize = 64;
+    const MAX_BYTES: usize = 64;
     let text = sys::fsafe::read_text(file)?;
-    let start = String::from_utf8_lossy(&text[..text.len().min(LONGEST)]);
+    let start = String::from_utf8_lossy(&text[..text.len().min(MAX_BYTES)]);
     Ok(start.lines().next().unwrap_or_default().to_owned())
 }
 
-/// The first moment after `now` that a text names, in seconds since 1970.
+/// The first time after `now` that matches the text, in seconds since 1970.
 fn next(text: &str, now: u64) -> Option<u64> {
     let (text, utc) = text.strip_suffix('Z').map_or((text, false), |text| (text, true));
     let at = |year: i64, month: u64, day: u64, time: u64| match utc {
@@ -159,7 +158,7 @@ fn next(text: &str, now: u64) -> Option<u64> {
         let today = now - now % DAY + time;
         return Some(if today > now { today } else { today + DAY });
     }
-    // Noon of tomorrow is tomorrow, also where a day has 23 or 25 hours.
+    // 24 hours after noon is always on the next day, even if a day has 23 or 25 hours.
     let today = Local::of(now);
     let noon = at_local(today.year.into(), today.month.into(), today.day.into(), DAY / 2)?;
     [today, Local::of(noon + DAY)]
@@ -192,7 +191,7 @@ mod tests {
     const NOW: u64 = 1_798_080_011;
 
     #[test]
-    fn times_are_read_as_keepalived_wants_them() {
+    fn times_are_parsed_as_in_keepalived() {
         for (text, after) in [
             ("02:40:12Z", Some(1)),
             ("02:40:11Z", Some(DAY)),
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_z_it_is_the_time_here() {
+    fn time_without_z_is_local() {
         for ahead in [1, 3600, DAY - 1] {
             let Local { year, month, day, hour, minute, second, .. } = Local::of(NOW + ahead);
             let time = format!("{hour:02}:{minute:02}:{second:02}");

@@ -5,7 +5,6 @@
 /// Whether an option takes an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Takes {
-    /// Never.
     Nothing,
     /// Required: attached or as the next word.
     Argument,
@@ -16,11 +15,9 @@ pub(crate) enum Takes {
 /// One option.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spec {
-    /// The short letter, if it has one.
     pub(crate) short: Option<char>,
     /// The long name without dashes.
     pub(crate) long: &'static str,
-    /// Its argument.
     pub(crate) takes: Takes,
     /// The help text; empty hides the option.
     pub(crate) help: &'static str,
@@ -31,25 +28,20 @@ pub(crate) struct Spec {
 /// One option found on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Its long name.
     pub(crate) long: &'static str,
-    /// Its argument.
     pub(crate) value: Option<String>,
 }
 
 /// An error in a command line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
-    /// No such option.
     #[error("Unknown option {0}")]
     Unknown(String),
     /// An abbreviation that matches several long options.
     #[error("Option {0} is ambiguous: {1}")]
     Ambiguous(String, String),
-    /// An argument is missing.
     #[error("Missing parameter for option {0}")]
     Missing(String),
-    /// An unexpected argument.
     #[error("Option --{0} takes no parameter")]
     Unwanted(&'static str),
 }
@@ -112,8 +104,8 @@ fn long_option(specs: &'static [Spec], name: &str) -> Result<&'static Spec, Usag
     if let Some(exact) = specs.iter().find(|s| s.long == name) {
         return Ok(exact);
     }
-    let fits: Vec<_> = specs.iter().filter(|s| s.long.starts_with(name)).collect();
-    match fits.as_slice() {
+    let matching: Vec<_> = specs.iter().filter(|s| s.long.starts_with(name)).collect();
+    match matching.as_slice() {
         [one] => Ok(one),
         [] => Err(UsageError::Unknown(format!("--{name}"))),
         many => {
@@ -155,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn short_options_bundle_and_take_what_is_attached_or_next() {
+    fn short_options_bundle_and_take_attached_or_separate_arguments() {
         assert_eq!(words("-nlf a.conf"), "dont-fork log-console use-file=a.conf");
         assert_eq!(words("-fa.conf -nl"), "use-file=a.conf dont-fork log-console");
         assert_eq!(words("-t -f x"), "config-test use-file=x");
@@ -171,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_too_much_is_said() {
+    fn missing_and_unexpected_arguments_are_reported() {
         assert_eq!(run("-f"), Err(UsageError::Missing("-f".into())));
         assert_eq!(run("--use-file"), Err(UsageError::Missing("--use-file".into())));
         assert_eq!(run("--dont-fork=1"), Err(UsageError::Unwanted("dont-fork")));
