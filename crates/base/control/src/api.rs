@@ -19,15 +19,15 @@ use crate::{Record, Snapshot};
 /// Maximum length of a request in bytes, newline included. The longest are a draining node's lists of connections.
 pub const MAX_REQUEST: usize = 16 << 20;
 
-/// A request: a [`Request`], or one that only a certain role answers.
+/// A request: a [`Request`], or one that only a certain role handles.
 pub trait ApiRequest: Serialize {
-    /// Timeout for the answer.
+    /// The timeout for the response.
     fn timeout(&self) -> Duration {
         Duration::from_secs(10)
     }
 }
 
-/// Requests that every role answers.
+/// Requests that every role handles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum Request {
@@ -50,15 +50,14 @@ pub enum Request {
 
 impl ApiRequest for Request {}
 
-/// Requests that only the failover role answers.
+/// Requests that only the failover role handles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum RouterRequest {
-    /// Hands an instance (and its sync group) over to another node without a gap. The answer comes
-    /// when a successor was heard ([`Reply::Done`]), or nobody took over ([`Reply::Error`]).
-    /// From then on, its status has either a `drain` or the `last_drain` of this handover.
+    /// Hands an instance (and its sync group) over to another node without a gap. The response comes when a successor's
+    /// advert arrives ([`Reply::Done`]), or no node took over ([`Reply::Error`]). From then on, the instance's status
+    /// has either a `drain` or the `last_drain` of this handover.
     Handover {
-        /// The instance.
         instance: String,
         /// The deadline of the drain; zero: no drain; `None`: `drain_deadline`. For an instance that is draining
         /// already, it replaces the remaining time.
@@ -67,38 +66,25 @@ pub enum RouterRequest {
     },
     /// What [`Self::Handover`] would do to open connections ([`Reply::Preview`]). It changes nothing.
     PreviewHandover {
-        /// The instance.
         instance: String,
         /// As for the handover.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deadline: Option<Duration>,
     },
-    /// Takes part in elections again after a handover.
-    Reclaim {
-        /// The instance.
-        instance: String,
-    },
+    /// Rejoins the election after a handover.
+    Reclaim { instance: String },
     /// Announces the addresses that an instance holds once more, by gratuitous ARP or neighbour
     /// advertisements ([`Reply::Done`]).
-    Announce {
-        /// The instance.
-        instance: String,
-    },
+    Announce { instance: String },
     /// Writes a dump file of this role ([`Reply::Done`]).
-    Dump {
-        /// Which one.
-        what: Dump,
-    },
+    Dump { what: Dump },
     /// The console relays the messages of drains between this node and the others.
-    Relay {
-        /// What it brings or fetches.
-        step: Relay,
-    },
+    Relay { step: Relay },
 }
 
 impl RouterRequest {
-    /// What is ordered, for the journal; `None`: it is no command. It is written before the order is tried, so it must
-    /// not state a result.
+    /// Describes the command for the journal; `None`: this request is not a command. The text is written before the
+    /// command runs, so it must not state a result.
     pub fn order(&self) -> Option<String> {
         Some(match self {
             Self::Handover { instance, .. } => format!("handover of {instance}"),
@@ -109,7 +95,7 @@ impl RouterRequest {
         })
     }
 
-    /// The instance that is concerned, if it is one.
+    /// The instance that the request applies to, if any.
     pub fn instance(&self) -> Option<&str> {
         match self {
             Self::Handover { instance, .. }
@@ -121,14 +107,12 @@ impl RouterRequest {
     }
 }
 
-/// An order with its author, as the console passes it on. A role finds the author in
-/// [`Attributed::AUTHOR`].
+/// A command with its author, as the console forwards it. A role finds the author in [`Attributed::AUTHOR`].
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Attributed<'a, T> {
-    /// The order.
     #[serde(flatten)]
     pub order: &'a T,
-    /// Who gives it, in words.
+    /// The user who sent the command, for display.
     pub by: &'a str,
 }
 
@@ -151,7 +135,7 @@ impl ApiRequest for RouterRequest {
     }
 }
 
-/// What the reader of the journals answers besides. It is no role, but the console asks it in the same way.
+/// Additional requests of the journal reader. It is not a role, but the console queries it in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum JournalRequest {
@@ -161,7 +145,7 @@ pub enum JournalRequest {
 
 impl ApiRequest for JournalRequest {}
 
-/// Requests that only the balancer answers.
+/// Requests that only the balancer handles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum ServerRequest {
@@ -182,7 +166,7 @@ pub enum ServerRequest {
         #[serde(default)]
         connections: bool,
     },
-    /// Reads the store of overrides again. [`Reply::Done`] has the side effects of the changes, each after `; `.
+    /// Reloads the override store. [`Reply::Done`] lists the side effects of the changes, each after `; `.
     Overrides,
     /// Opens IPVS again, and compares its table now ([`Reply::Done`]).
     Retry,
@@ -190,29 +174,28 @@ pub enum ServerRequest {
 
 impl ApiRequest for ServerRequest {}
 
-/// An answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "reply", content = "value")]
 pub enum Reply {
-    /// The failover role's answer to [`Request::Status`].
+    /// The failover role's response to [`Request::Status`].
     Snapshot(Box<Snapshot>),
-    /// The balancer's answer to [`Request::Status`] and [`ServerRequest::Servers`].
+    /// The balancer's response to [`Request::Status`] and [`ServerRequest::Servers`].
     Balancing(Box<Balancing>),
-    /// To [`ServerRequest::States`].
+    /// The response to [`ServerRequest::States`].
     Servers(Vec<ServerState>),
-    /// The answer to [`Request::Status`] of a role whose state is defined in its own crate.
+    /// The response to [`Request::Status`] of a role whose state is defined in its own crate.
     State(serde_json::Value),
-    /// To [`Request::History`], and the first one to [`Request::Events`].
+    /// The response to [`Request::History`], and the first response to [`Request::Events`].
     Records(Vec<Record>),
     /// A record of the event stream.
     Event(Record),
-    /// To [`JournalRequest::Excerpt`].
+    /// The response to [`JournalRequest::Excerpt`].
     Excerpt(Box<Excerpt>),
-    /// To [`RouterRequest::PreviewHandover`].
+    /// The response to [`RouterRequest::PreviewHandover`].
     Preview(Box<HandoverPreview>),
-    /// To [`Relay::Fetch`].
+    /// The response to [`Relay::Fetch`].
     DrainMessage(Box<Message>),
-    /// To [`Relay::Deliver`].
+    /// The response to [`Relay::Deliver`].
     DrainAcceptance(Box<Acceptance>),
     /// The request was carried out, or is in progress.
     Done(String),
@@ -222,9 +205,6 @@ pub enum Reply {
 
 impl Reply {
     /// Parses one line. Its large deserializer is compiled here once, and all clients share it.
-    ///
-    /// # Errors
-    /// The line is no reply that this version knows.
     #[inline(never)]
     pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(line)

@@ -23,7 +23,6 @@ pub struct Balancing {
     pub schema: u32,
     /// When this snapshot was taken.
     pub time: Timestamp,
-    /// About the process.
     pub node: Node,
     /// IPVS in this kernel.
     pub ipvs: Ipvs,
@@ -39,12 +38,12 @@ pub struct Balancing {
 pub struct Ipvs {
     /// Whether the kernel supports it and we may use it.
     pub available: bool,
-    /// Since when this is so.
+    /// When `available` last changed.
     pub since: Timestamp,
-    /// Why it is not available; `None` when it is.
+    /// Why IPVS is unavailable; `None` when it is available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// What to do about it.
+    /// How to fix the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// Seconds until the next automatic attempt.
@@ -52,7 +51,7 @@ pub struct Ipvs {
     pub retry_in: Option<f64>,
     /// Number of reverted changes that others made to our services.
     pub repaired: u64,
-    /// Refused requests, in sentences; beyond 16 a last one has the number of the rest.
+    /// The requests that the kernel refused, in sentences. After 16, a final entry counts the rest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
     /// The synchronisation daemons that this role runs while IPVS is available (`lvs_sync_daemon` without an instance).
@@ -60,21 +59,19 @@ pub struct Ipvs {
     pub sync_daemons: Vec<String>,
 }
 
-/// Whether something serves.
+/// The health of a virtual server, a real server or a check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     /// No result yet; treated as `alpha` defines.
     #[default]
     Unknown,
-    /// It serves.
     Up,
-    /// It does not.
     Down,
 }
 
 impl Health {
-    /// The word in logs and FIFO lines.
+    /// The name in logs and FIFO lines.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Unknown => "UNKNOWN",
@@ -105,7 +102,7 @@ pub struct VirtualServer {
     pub state: Health,
     /// When the state last changed.
     pub since: Timestamp,
-    /// The reason, in one sentence; empty initially.
+    /// The reason for the last change, in one sentence; empty initially.
     pub cause: String,
     /// Total weight of the real servers that are up.
     pub weight: u64,
@@ -122,7 +119,7 @@ pub struct VirtualServer {
     pub settings: Settings,
     /// Its real servers, in configuration order; those of one DNS name together.
     pub real_servers: Vec<RealServer>,
-    /// The last notable events of it and its real servers, oldest first.
+    /// The last notable events of this virtual server and its real servers, oldest first.
     pub history: Vec<Record>,
 }
 
@@ -151,24 +148,24 @@ pub struct Counters {
     pub bytes_in: u64,
     /// Bytes to clients (NAT only).
     pub bytes_out: u64,
-    /// Connections scheduled in a second, as the kernel estimates it; so are the next four.
+    /// Connections scheduled per second. This and the next four rates are the kernel's estimates.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub connection_rate: u64,
-    /// Packets from clients in a second.
+    /// Packets from clients per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub packet_rate_in: u64,
-    /// Packets to clients in a second.
+    /// Packets to clients per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub packet_rate_out: u64,
-    /// Bytes from clients in a second.
+    /// Bytes from clients per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub byte_rate_in: u64,
-    /// Bytes to clients in a second.
+    /// Bytes to clients per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub byte_rate_out: u64,
 }
 
-/// Tens of thousands of servers may be idle.
+/// Zero rates are not serialized, because tens of thousands of servers may be idle.
 fn is_zero(rate: &u64) -> bool {
     *rate == 0
 }
@@ -192,7 +189,7 @@ impl std::ops::AddAssign for Counters {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SorryServer {
-    /// Where: `[10.0.0.9]:tcp:80`.
+    /// Its address: `[10.0.0.9]:tcp:80`.
     pub name: String,
     /// Whether it is in use.
     pub active: bool,
@@ -205,7 +202,7 @@ pub struct SorryServer {
 /// Connection counts of a destination in the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connections {
-    /// Established ones.
+    /// Established connections.
     pub active: u64,
     /// Other connections that the kernel remembers (closing, UDP).
     pub inactive: u64,
@@ -218,10 +215,7 @@ pub struct Connections {
 #[serde(rename_all = "kebab-case", tag = "order")]
 pub enum Override {
     /// Replaces the configured weight.
-    Weight {
-        /// The weight.
-        weight: u32,
-    },
+    Weight { weight: u32 },
     /// No new connections; removed when the open ones have ended, or at the deadline.
     Drain {
         /// Seconds until it is removed in any case; `None`: no deadline.
@@ -231,7 +225,7 @@ pub enum Override {
         #[serde(default)]
         finished: bool,
     },
-    /// Out at once.
+    /// Removed immediately.
     Disable,
 }
 
@@ -247,14 +241,12 @@ pub struct Weight {
     pub effective: u32,
 }
 
-/// A real server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RealServer {
-    /// Its name in logs and FIFO lines: `[10.0.0.2]:tcp:80`. For a DNS name without an answer:
-    /// `web.example.com:80`.
+    /// Its name in logs and FIFO lines: `[10.0.0.2]:tcp:80`. For an unresolved DNS name: `web.example.com:80`.
     pub name: String,
-    /// Its address; `None` while a DNS name has no answer.
+    /// Its address; `None` while its DNS name is unresolved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
     /// Its DNS name, with the configured port if there is one: `web.example.com:80`,
@@ -270,7 +262,6 @@ pub struct RealServer {
     pub since: Timestamp,
     /// The reason, for example the failed check, in one sentence; empty initially.
     pub cause: String,
-    /// Its weight.
     pub weight: Weight,
     /// The operator's override.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -278,7 +269,7 @@ pub struct RealServer {
     /// When the override was set, or when a drain ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ordered: Option<Timestamp>,
-    /// The override holds for its DNS name, and so also for the addresses that the name gets later.
+    /// The override applies to its DNS name, and so also to the addresses that the name gets later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ordered_by_name: bool,
     /// `NAT`, `DR`, `TUN`.
@@ -307,7 +298,6 @@ pub struct RealServer {
     pub virtualhost: Option<String>,
     /// `delay_loop` in seconds.
     pub delay_loop: f64,
-    /// Its checks.
     pub checks: Vec<Check>,
 }
 
@@ -319,13 +309,12 @@ pub struct Check {
     pub kind: String,
     /// Its target: an address and port, a script, a file.
     pub target: String,
-    /// What it says.
     pub state: Health,
     /// When the state last changed.
     pub since: Timestamp,
     /// The last result in one sentence; empty before the first.
     pub last: String,
-    /// When that was.
+    /// The time of the last result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_time: Option<Timestamp>,
     /// Seconds until the next probe; `None` during a probe, for checks without probes, and while
@@ -407,7 +396,7 @@ impl Balancing {
     /// The virtual servers that `text` selects; [`ALL`] selects all.
     ///
     /// # Errors
-    /// None matches: a sentence that lists the existing names, similar ones first.
+    /// No server matches. The message lists the existing names, similar ones first.
     pub fn virtual_servers_called(&self, text: &str) -> Result<Vec<&VirtualServer>, String> {
         names::select(
             "virtual server",
@@ -420,7 +409,7 @@ impl Balancing {
 }
 
 impl VirtualServer {
-    /// Whether some real servers should get clients, and the kernel has none of them.
+    /// Whether some real servers should get traffic, but none of them is in the kernel.
     pub fn lacks_servers(&self) -> bool {
         let wanted = || self.real_servers.iter().filter(|it| it.weight.effective > 0);
         wanted().next().is_some() && wanted().all(|it| !it.set)
@@ -429,7 +418,7 @@ impl VirtualServer {
     /// The real servers that `text` selects; [`ALL`] selects all, a DNS name all of its addresses.
     ///
     /// # Errors
-    /// None matches: a sentence that lists the existing names, similar ones first.
+    /// No server matches. The message lists the existing names, similar ones first.
     pub fn real_servers_called(&self, text: &str) -> Result<Vec<&RealServer>, String> {
         names::select("real server", text, &self.real_servers, RealServer::answers_to, |r| &r.name)
     }
@@ -463,14 +452,14 @@ impl Service {
 }
 
 impl Check {
-    /// Whether it lets its server have clients.
+    /// Whether this check allows traffic to its server.
     pub fn is_up(&self) -> bool {
         self.state != Health::Down && !self.awaited
     }
 }
 
 impl RealServer {
-    /// Whether clients are sent to it, as far as its checks say.
+    /// Whether its checks allow traffic to it.
     pub fn is_up(&self) -> bool {
         match self.state {
             Health::Up => true,
@@ -480,15 +469,15 @@ impl RealServer {
         }
     }
 
-    /// Its weight while it is up and has no order: the configured one, as its checks change it.
+    /// Its weight while it is up and has no override: the configured weight plus the checks' adjustment.
     pub fn own_weight(&self) -> u32 {
         let weight = i64::from(self.weight.configured).saturating_add(self.weight.checks);
         weight.clamp(0, i32::MAX.into()) as u32
     }
 
-    /// Whether `text` selects this one: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS
-    /// name, with or without the port. The port may be one of [`Self::written_ports`]. A protocol
-    /// counts unless the server has none, as that of a firewall mark.
+    /// Whether `text` selects this server: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS name, with or
+    /// without the port. The port may be one of [`Self::written_ports`]. The protocol must match unless the server has
+    /// none, as under a firewall mark.
     pub fn answers_to(&self, text: &str) -> bool {
         let text = text.trim();
         let found_by = self.found_by.as_deref();
@@ -498,8 +487,8 @@ impl RealServer {
             || self.address.is_some_and(|address| {
                 let wanted = ServerPattern::of(text);
                 let protocol = names::protocol_in(&self.name);
-                let means = |port: &u16| wanted.means((address.ip(), *port).into(), protocol);
-                means(&address.port()) || self.written_ports.iter().any(means)
+                let matches = |port: &u16| wanted.means((address.ip(), *port).into(), protocol);
+                matches(&address.port()) || self.written_ports.iter().any(matches)
             })
     }
 }

@@ -7,8 +7,8 @@ use crate::proxy::{ProxyConfiguration, ProxyStatus};
 use crate::snapshot::{Announcement, Group, Instance};
 use crate::{Balancing, Record, Snapshot, Timestamp};
 
-/// Everything in one document: `GET /v1/status`, `standfast status --json`. The failover role's state
-/// stands at the top level.
+/// The whole status in one document: `GET /v1/status`, `standfast status --json`. The failover role's state is at the
+/// top level.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The failover role's state, if it runs.
@@ -24,17 +24,16 @@ pub struct Status {
     pub daemon: Daemon,
 }
 
-/// What [`Status::find`] finds.
+/// The result of [`Status::find`].
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Found<'a> {
     /// A virtual router.
     Instance(&'a Instance),
-    /// Addresses that all nodes have.
+    /// An `announce_instance`: addresses that all nodes have.
     Announcement(&'a Announcement),
     /// A sync group.
     Group(&'a Group),
-    /// Servers.
     Servers {
         /// Virtual servers of that name.
         virtual_servers: Vec<&'a VirtualServer>,
@@ -48,13 +47,12 @@ pub enum Found<'a> {
 pub struct RealOf<'a> {
     /// The name of the virtual server.
     pub virtual_server: &'a str,
-    /// The real server.
     #[serde(flatten)]
     pub real_server: &'a RealServer,
 }
 
 /// Maximum number of names that an error message lists.
-const LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 
 impl Status {
     /// The instances that a handover of this instance or sync group moves.
@@ -86,7 +84,7 @@ impl Status {
     /// The virtual router, the sync group or the servers of this name.
     ///
     /// # Errors
-    /// There is none: a sentence with the existing names.
+    /// Nothing has this name. The message lists the existing names.
     pub fn find(&self, name: &str) -> Result<Found<'_>, String> {
         let mut instances = self.failover.iter().flat_map(|snapshot| &snapshot.instances);
         if let Some(found) = instances.clone().find(|instance| instance.name == name) {
@@ -126,12 +124,12 @@ impl Status {
     }
 }
 
-/// Names in a sentence.
+/// Joins names for a message, and abbreviates a long list.
 pub fn list_of(names: &[&str]) -> String {
     if names.is_empty() {
         return "none".to_owned();
     }
-    let more = names.len().saturating_sub(LISTED);
+    let more = names.len().saturating_sub(MAX_LISTED);
     let listed = names[..names.len() - more].join(", ");
     if more > 0 { format!("{listed} and {more} more") } else { listed }
 }
@@ -141,7 +139,6 @@ pub fn list_of(names: &[&str]) -> String {
 pub struct Event {
     /// The role's name.
     pub role: String,
-    /// The record.
     #[serde(flatten)]
     pub record: Record,
 }
@@ -149,11 +146,10 @@ pub struct Event {
 /// Stored events, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
-    /// The events.
     pub events: Vec<Event>,
 }
 
-/// An order that was carried out.
+/// The response to a successful command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     /// The result, in one sentence.
@@ -175,12 +171,11 @@ pub struct HandoverOptions {
     pub dry_run: bool,
 }
 
-/// Whether this node can do its work.
+/// Whether this node is able to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// Whether it can.
     pub healthy: bool,
-    /// Why not; only for clients that may read.
+    /// Why the node is unhealthy; only for clients with read access.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }
@@ -196,11 +191,11 @@ pub struct Daemon {
     pub started: Timestamp,
     /// The configuration file.
     pub config_file: String,
-    /// Generation of the configuration in force: 1 at the start, incremented by each accepted reload.
+    /// Generation of the active configuration: 1 at the start, incremented by each accepted reload.
     pub config_generation: u64,
     /// Level of detail in the log: 0 normal, 1 details, 2 everything.
     pub log_detail: u8,
-    /// How many upgrades this program has accepted, and then could not carry out.
+    /// The number of upgrades that this program has accepted but failed to complete.
     #[serde(default)]
     pub failed_upgrades: u32,
     /// Its roles, except those that the configuration does not need.
@@ -208,12 +203,12 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Says so if none of its roles has addresses or servers, as after a start with an empty file.
+    /// A warning if no role has addresses or servers, as after a start with an empty file.
     #[must_use]
     pub fn idleness(&self) -> Option<String> {
-        let works = |role: &Role| matches!(&*role.name, "failover" | "balancer");
-        // One that runs has its console at least.
-        let is_idle = !self.roles.is_empty() && !self.roles.iter().any(works);
+        let serves = |role: &Role| matches!(&*role.name, "failover" | "balancer");
+        // A running daemon has at least the console role.
+        let is_idle = !self.roles.is_empty() && !self.roles.iter().any(serves);
         is_idle.then(|| {
             format!("{} configures no virtual IP or virtual server for this node", self.config_file)
         })
@@ -225,7 +220,6 @@ impl Daemon {
 pub struct Role {
     /// `failover`, `balancer`, `console`, `snmp`.
     pub name: String,
-    /// Its state.
     pub state: RoleState,
     /// Its process, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,35 +228,32 @@ pub struct Role {
     pub crashes: u32,
 }
 
-/// The state of a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RoleState {
-    /// It works.
     Running,
     /// Its process has started and is not ready yet.
     Starting,
     /// It has no process.
     #[default]
     Stopped,
-    /// It runs, but does not answer.
+    /// It runs, but does not respond.
     Silent,
 }
 
 /// The text of a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// Its generation.
     pub generation: u64,
     /// All files, each after a comment with its path; passwords are masked.
     pub text: String,
-    /// The same, file by file; the main one first.
+    /// The same text, file by file; the main file first.
     #[serde(default)]
     pub files: Vec<ConfigurationFile>,
     /// The id for its `@ID` lines: that of `-i`, or the machine's name when the daemon was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_id: Option<String>,
-    /// What the proxies of this machine run.
+    /// The configurations of this machine's proxies.
     #[serde(default)]
     pub proxies: Vec<ProxyConfiguration>,
     /// A short digest of each masked password in `files`, in order.
@@ -270,22 +261,20 @@ pub struct Configuration {
     pub password_digests: Vec<u32>,
 }
 
-/// A file of a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigurationFile {
-    /// Its path.
     pub path: String,
-    /// What it said when it was read; passwords are masked.
+    /// Its content when it was read; passwords are masked.
     pub text: String,
 }
 
-/// What happens to a request for an upgrade. The daemon answers before it becomes the installed
-/// program; what it is then, [`Daemon`] tells.
+/// The response to an upgrade request. The daemon sends it before it executes the installed program; [`Daemon`] then
+/// shows the new version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
-    /// The version that runs.
+    /// The running version.
     pub version: String,
-    /// Why it goes on, if it does.
+    /// Why the upgrade was refused, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
@@ -298,19 +287,19 @@ pub struct Verdict {
     /// The first changed lines as file, line and keyword.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<String>,
-    /// Why the current configuration stays, if it does.
+    /// Why the reload was refused, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
     /// The error that `refused` names, with the configuration values that it quotes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The new configuration is the current one all the same: `refused` names a role that has not applied it.
+    /// The new configuration is active nevertheless: `refused` names a role that has not applied it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
     /// Missing scripts, users and keys whose last good value stays in use.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Of a dry run: the settings that would change. Only the daemon can compare those with secrets.
+    /// For a dry run: the settings that would change. Only the daemon can compare settings that contain secrets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<ChangedSettings>,
     /// Generation of the current configuration.
@@ -329,10 +318,10 @@ impl Verdict {
 /// Settings that a reload would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedSettings {
-    /// Whose they are: `vrrp_instance VI_1`.
+    /// The block that has them: `vrrp_instance VI_1`.
     pub subject: String,
     /// What changes, in words.
     pub what: String,
-    /// Clients may notice it. Otherwise that is not known.
+    /// Clients may notice the change. `false`: the effect is unknown.
     pub interrupts: bool,
 }

@@ -38,7 +38,7 @@ pub struct DrainOutcome {
     pub end: DrainEnd,
     /// The connections that were still open, and were closed.
     pub closed: u64,
-    /// The same in one sentence, as in the log. With [`DrainEnd::NotForwarded`], why there was no forwarding.
+    /// The outcome in one sentence, as in the log. With [`DrainEnd::NotForwarded`], why there was no forwarding.
     pub message: String,
 }
 
@@ -74,7 +74,7 @@ pub struct Forwarding {
 pub struct HandoverPreview {
     /// The instances that would move: the named one, or the members of its sync group.
     pub instances: Vec<String>,
-    /// What is open on their addresses, sorted by address and port.
+    /// The open connections on their addresses, sorted by address and port.
     pub open: Vec<OpenConnections>,
     /// The deadline of the drain, in seconds.
     pub deadline: f64,
@@ -93,6 +93,5 @@ pub struct OpenConnections {
     pub port: u16,
     /// `tcp` or `udp`.
     pub protocol: String,
-    /// How many are open.
     pub connections: u64,
 }

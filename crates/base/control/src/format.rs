@@ -58,7 +58,7 @@ impl Format {
     /// Checks that this build can read data of version `found`.
     ///
     /// # Errors
-    /// It is a later version.
+    /// The data has a later version.
     pub fn check(self, found: u64) -> Result<(), TooNew> {
         self.compare(found, self.version())
     }
@@ -66,7 +66,7 @@ impl Format {
     /// Checks the version of a JSON object. The rest of it may be incomplete or invalid.
     ///
     /// # Errors
-    /// It is a later version.
+    /// The data has a later version.
     pub fn check_json(self, json: &[u8]) -> Result<(), TooNew> {
         self.check(json_version(json).unwrap_or(FIRST))
     }
@@ -94,10 +94,10 @@ pub struct Supported {
 }
 
 impl Supported {
-    /// Those of this build.
+    /// The versions of this build.
     pub const OURS: Self =
         Self { handover: Format::Handover.version(), role_state: Format::RoleState.version() };
-    /// Those of a build that does not report any.
+    /// The versions of a build that does not report any.
     pub const UNREPORTED: Self = Self { handover: FIRST, role_state: FIRST };
 
     /// Checks that a build with these versions can take over from one with the versions `running`.

@@ -8,50 +8,48 @@ use serde::{Deserialize, Serialize};
 use crate::format::{Format, TooNew};
 use crate::{Record, Timestamp};
 
-/// The role of proxies: each writes a journal, although it is no process of the supervisor's.
+/// The role name of proxies. Each writes a journal, although the supervisor does not run it.
 pub const PROXY: &str = "proxy";
 /// The role of the entries about server overrides. The daemon and the command line write this journal in turn.
 pub const OVERRIDES: &str = "overrides";
 /// The role of the entries that `standfast apply` and `standfast rollback` write.
 pub const APPLY: &str = "apply";
-/// The kind of event that says that a process is told to stop.
+/// The event kind for a process that was asked to stop.
 pub const STOPPING: &str = "stopping";
-/// The kind of the last event of a planned end.
+/// The event kind for the end of a planned stop.
 pub const STOPPED: &str = "stopped";
-/// The kind of event that says that a process has ended without an order.
+/// The event kind for a process that has ended unexpectedly.
 pub const DIED: &str = "died";
-/// The kind of event that says that a backend has lost its last server.
+/// The event kind for a backend that has lost its last server.
 pub const BACKEND_DOWN: &str = "backend-down";
-/// The kind of event that ends a [`BACKEND_DOWN`].
+/// The event kind that ends a [`BACKEND_DOWN`].
 pub const BACKEND_UP: &str = "backend-up";
 
-/// Something that happened, and on which clock.
+/// A journal entry, with its origin and time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Number of the event in the journal of its role, from 1: it grows over all restarts. 0: no event.
+    /// The event's number in the journal of its role, from 1. It keeps increasing across restarts. 0: not an event.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub number: u64,
     /// The node: `router_id`, or the host name.
     pub node: String,
-    /// The role.
     pub role: String,
     /// The kernel's id of this boot, as `journalctl --list-boots` shows it.
     pub boot: String,
-    /// Time since the machine booted: the clock that nobody sets.
+    /// Time since the machine booted, which changes of the wall clock do not affect.
     pub up: Timestamp,
     /// The address from which the instance sends its adverts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// The other router that it is about.
+    /// The other router that the entry concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<IpAddr>,
-    /// How often the same happened since the last such entry, without entries of its own.
+    /// How often the event was repeated without an entry since the last such entry.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub repeated: u64,
     /// It was written without free text. Earlier versions did not set this: see [`Entry::withhold`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub public: bool,
-    /// What happened.
     #[serde(flatten)]
     pub what: What,
 }
@@ -71,7 +69,7 @@ pub enum What {
 }
 
 impl Entry {
-    /// Reads a line of a journal; `None`: it is no entry.
+    /// Parses a line of a journal; `None`: the line is not an entry.
     ///
     /// # Errors
     /// It has a later format version.
@@ -89,7 +87,6 @@ impl Entry {
         }
     }
 
-    /// The event, if it is one.
     pub fn event(&self) -> Option<&Record> {
         match &self.what {
             What::Event(record) => Some(record),
@@ -97,7 +94,6 @@ impl Entry {
         }
     }
 
-    /// Likewise.
     pub fn into_event(self) -> Option<Record> {
         match self.what {
             What::Event(record) => Some(record),
@@ -106,8 +102,8 @@ impl Entry {
     }
 }
 
-/// Kinds of events that only explain others: the steps on the way to a transition, and what is heard of
-/// routers while nothing changes.
+/// Kinds of events that only explain others: the steps before a transition, and observations of other routers that
+/// change no state.
 const DETAILS: [&str; 14] = [
     "added",
     "advert-timeout",
@@ -132,16 +128,16 @@ impl Record {
     }
 }
 
-/// Maximum number of events of each role in an answer.
+/// Maximum number of events per role in a response.
 pub const SHARE: usize = 2000;
 
-/// Which events are wanted.
+/// Selects the events of an [`Excerpt`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    /// Only events from then on.
+    /// Only events from this time on.
     #[serde(default)]
     pub since: Option<Timestamp>,
-    /// Only events until then.
+    /// Only events until this time.
     #[serde(default)]
     pub until: Option<Timestamp>,
     /// Maximum number of events of each role, up to [`SHARE`]; the latest are kept.
@@ -154,7 +150,7 @@ pub struct Wanted {
 pub struct Excerpt {
     /// The events, role by role, without free text.
     pub entries: Vec<Entry>,
-    /// Number of older events that were wanted as well.
+    /// The number of older matching events that were omitted.
     #[serde(default)]
     pub left_out: u64,
     /// One message for each file that was read only up to a line of a later format version.
@@ -162,8 +158,8 @@ pub struct Excerpt {
     pub errors: Vec<String>,
 }
 
-/// Gives the events of proxies and overrides the name that the roles of this machine know: `router_id` is in a file
-/// that neither a proxy nor the command line reads.
+/// Gives the events of proxies and overrides the node name that this machine's roles use: `router_id` is in a file that
+/// neither a proxy nor the command line reads.
 pub fn name_proxies(entries: &mut [Entry]) {
     let is_role = |entry: &Entry| entry.role != PROXY && entry.role != OVERRIDES;
     let named = entries.iter().rev().find(|it| is_role(it));
@@ -174,8 +170,8 @@ pub fn name_proxies(entries: &mut [Entry]) {
     }
 }
 
-/// Adds `mark` to the name in the entries of another machine, where a `known` one has this name too: many nodes have
-/// the `router_id` of the file that they were all copied from.
+/// Appends `mark` to the node names in another machine's entries that also occur in `known`: nodes often share the
+/// `router_id` of a copied file.
 pub fn name_apart(known: &[Entry], other: &mut [Entry], mark: &str) {
     let names: BTreeSet<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
     for entry in other.iter_mut().filter(|entry| names.contains(entry.node.as_str())) {

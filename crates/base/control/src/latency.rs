@@ -1,6 +1,6 @@
 //! A compact histogram of response times, from which the median and high percentiles are estimated.
 
-/// Number of classes. The last one has everything from about 115 s on.
+/// Number of classes. The last one holds all times from about 115 s on.
 pub const CLASSES: usize = 64;
 
 /// The class of a time in milliseconds: exact below 8 ms, then four for each doubling.
@@ -13,16 +13,15 @@ pub fn class(milliseconds: u64) -> usize {
     (8 + (octave - 3) * 4 + quarter).min(CLASSES - 1)
 }
 
-/// The longest time of a class, in milliseconds.
-fn longest(class: usize) -> u64 {
+/// The upper bound of a class, in milliseconds.
+fn upper_bound(class: usize) -> u64 {
     match class.checked_sub(8) {
         None => class as u64,
         Some(above) => ((above as u64 % 4 + 5) << (above / 4 + 1)) - 1,
     }
 }
 
-/// The time in milliseconds within which `percent` of all were answered, at most a fifth too long. `None`: they
-/// are too few to tell.
+/// The given percentile in milliseconds, overestimated by at most a fifth. `None`: there are too few samples.
 pub fn within(counts: &[u64], percent: u64) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     if all * (100 - percent) < 100 {
@@ -34,7 +33,7 @@ pub fn within(counts: &[u64], percent: u64) -> Option<u64> {
         seen += count;
         seen >= wanted
     });
-    class.map(longest)
+    class.map(upper_bound)
 }
 
 #[cfg(test)]
@@ -47,14 +46,14 @@ mod tests {
         for time in 0..110_000 {
             let class = class(time);
             assert!(class == before || class == before + 1, "{time}");
-            assert!(longest(class) >= time && longest(class) <= time + time / 4, "{time}");
+            assert!(upper_bound(class) >= time && upper_bound(class) <= time + time / 4, "{time}");
             before = class;
         }
         assert_eq!(class(u64::MAX), CLASSES - 1);
     }
 
     #[test]
-    fn what_cannot_be_known_is_not_told() {
+    fn percentile_needs_enough_samples() {
         let mut counts = vec![0; CLASSES];
         counts[class(5)] = 18;
         assert_eq!((within(&counts, 50), within(&counts, 95)), (Some(5), None));

@@ -73,14 +73,14 @@ pub enum Action {
     Enable,
 }
 
-/// One record.
+/// One override record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Override {
     /// The servers that it applies to.
     pub target: Target,
     /// What it does.
     pub action: Action,
-    /// Who made it, in words.
+    /// The user who made it, for display.
     pub by: String,
     /// The node on which it was made.
     pub node: String,
@@ -188,7 +188,6 @@ pub struct ServerState {
     pub weight: u32,
     /// The connections and queued requests that it still has to finish. Idle pooled connections do not count.
     pub connections: u64,
-    /// Its overrides.
     #[serde(default)]
     pub overrides: Effect,
 }

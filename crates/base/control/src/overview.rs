@@ -13,13 +13,13 @@ use crate::snapshot::State;
 pub struct Nodes {
     /// This node first, then the others by address.
     pub nodes: Vec<Node>,
-    /// What only the nodes together show, such as an address that nobody has.
+    /// Problems that only a comparison of the nodes shows, such as an address that no node holds.
     pub problems: Vec<Problem>,
 }
 
 impl Nodes {
-    /// The drift in the group, each problem with the name of its node. That is also the subject of a problem that
-    /// the nodes show only together.
+    /// The drift in the group, each problem with the name of its node. For a problem of the whole group, that name is
+    /// its subject.
     pub fn drift(&self) -> impl Iterator<Item = (&str, &Problem)> {
         let together = self.problems.iter().map(|it| (it.subject.as_str(), it));
         let members = self.nodes.iter().filter(|node| node.address.is_none() || node.listed);
@@ -31,12 +31,12 @@ impl Nodes {
 /// A node of the group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// `router_id`, or the host name; the address of a node that does not answer.
+    /// `router_id`, or the host name; the address of a node that does not respond.
     pub name: String,
-    /// Where its API was asked; `None` for this node.
+    /// The address at which its API was queried; `None` for this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// Why it does not answer. What is told of it comes from its adverts then.
+    /// Why it does not respond. Its other fields then come from its adverts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent: Option<String>,
     /// Version of Standfast.
@@ -45,7 +45,7 @@ pub struct Node {
     /// When the daemon started.
     #[serde(default)]
     pub started: Timestamp,
-    /// When this was put together.
+    /// When this summary was made.
     #[serde(default)]
     pub time: Timestamp,
     /// Addresses from which it sends adverts.
@@ -54,10 +54,10 @@ pub struct Node {
     /// Its virtual routers.
     #[serde(default)]
     pub routers: Vec<Router>,
-    /// The addresses of its `announce_instance` blocks; `None` if it does not answer.
+    /// The addresses of its `announce_instance` blocks; `None` if it does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announcements: Option<Vec<Announced>>,
-    /// Everything that is wrong, worst first.
+    /// All problems, worst first.
     #[serde(default)]
     pub problems: Vec<Problem>,
     /// It is another node that `api_node` lists, so it is compared with this one.
@@ -78,10 +78,10 @@ pub struct Node {
     /// What it could serve. Only in `/v1/node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<Serving>,
-    /// What its proxies use. Only in `/v1/node`.
+    /// The digests of what its proxies have loaded. Only in `/v1/node`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// What passes through it; `None` if it has no proxy and no virtual server, or does not report that.
+    /// `None` if it has no proxy and no virtual server, or does not report its traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
     /// If it is unreachable: its routers in its last response, and when that was.
@@ -108,7 +108,7 @@ pub struct Traffic {
 pub struct Rates {
     /// Requests through the proxy, and sessions in mode tcp.
     pub requests: f64,
-    /// Those that failed, as in [`crate::proxy::Traffic::errors`].
+    /// The requests that failed, as in [`crate::proxy::Traffic::errors`].
     pub errors: f64,
     /// New connections through IPVS.
     pub connections: f64,
@@ -121,7 +121,6 @@ pub struct Rates {
 /// The traffic of a backend or virtual server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceRate {
-    /// Its name.
     pub name: String,
     /// Requests or new connections per second.
     pub rate: f64,
@@ -132,9 +131,8 @@ pub struct ServiceRate {
 pub struct Announced {
     /// The instance's name.
     pub name: String,
-    /// The address.
     pub address: String,
-    /// Whether the routers are told to send its clients to this node.
+    /// Whether the address is announced to the routers from this node.
     pub announced: bool,
     /// When the instance's state last changed.
     pub since: Timestamp,
@@ -152,16 +150,16 @@ pub struct Router {
     /// Its first virtual address.
     #[serde(default)]
     pub address: String,
-    /// What it is; `None` if it is not known.
+    /// `None` if the state is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<State>,
-    /// Since when.
+    /// When the state last changed.
     #[serde(default)]
     pub since: Timestamp,
-    /// The priority in force; 0 if it is not known.
+    /// The effective priority; 0 if it is unknown.
     #[serde(default)]
     pub priority: u8,
-    /// Whether it was handed over, and waits to be told to take part again.
+    /// Whether it was handed over, and stays out of the election until it is reclaimed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub handed_over: bool,
     /// Former states and the present one, oldest first.
@@ -170,8 +168,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Whether it is the same virtual router on another node. A VRID may be used on several networks, names may
-    /// differ, and of a node that is known by its adverts only nobody knows the address.
+    /// Whether `other` is the same virtual router on another node. A VRID may be used on several networks, names may
+    /// differ, and the address is unknown for a node that is only known by its adverts.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         (self.vrid, self.ip_version) == (other.vrid, other.ip_version)
@@ -180,24 +178,21 @@ impl Router {
     }
 }
 
-/// A state and its beginning. It ends when the next one begins.
+/// A state and its start time. It lasts until the next period starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
-    /// When it began.
     pub since: Timestamp,
-    /// What the router was.
     pub state: State,
 }
 
-/// Something that is wrong, or that somebody should know.
+/// A problem or a notice for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// How bad it is.
     pub weight: Weight,
-    /// Which one it is, for those that programs treat in a way of their own.
+    /// Set for the problems that programs handle specially.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
-    /// What it is about: an instance, a virtual server, a backend. Empty: the daemon.
+    /// The affected instance, virtual server or backend. Empty: the daemon.
     #[serde(default)]
     pub subject: String,
     /// What is wrong, in a few words.
@@ -208,24 +203,24 @@ pub struct Problem {
     /// What to check or do.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remedy: String,
-    /// A command that shows more, or mends it.
+    /// A command that shows details, or fixes the problem.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub command: String,
-    /// Since when.
+    /// When the problem started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// The address of the other node that has fallen silent or is unreachable.
+    /// The address of the other node, if it has stopped sending adverts or is unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<IpAddr>,
 }
 
-/// Problems that programs must recognise, whatever their words are.
+/// Problems that programs must recognise regardless of their wording.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// This node hears another MASTER.
+    /// This node receives the adverts of another MASTER.
     TwoMasters,
-    /// A node that should be MASTER is not heard any more.
+    /// The adverts of a node that should be MASTER have stopped.
     SilentNode,
     /// An instance is in FAULT.
     Fault,
@@ -233,7 +228,7 @@ pub enum Kind {
     LostProxy,
     /// A proxy was stopped, and this node is MASTER.
     StoppedProxy,
-    /// The worker of a proxy has died lately, and another one serves.
+    /// The worker of a proxy has crashed recently, and was replaced.
     CrashedProxy,
     /// Most requests of a backend or frontend fail.
     FailingRequests,
@@ -263,7 +258,7 @@ pub enum Kind {
     UnreachableNode,
     /// A standby could not serve what its master serves.
     UnreadyStandby,
-    /// One of a later version.
+    /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
 }
@@ -285,7 +280,7 @@ impl Kind {
         (Self::UnreadyStandby, "unready-standby"),
     ];
 
-    /// Whether a rollout causes it for a while.
+    /// Whether a rollout of files causes it temporarily.
     pub fn is_about_files(self) -> bool {
         matches!(
             self,
@@ -303,7 +298,7 @@ impl Kind {
     }
 }
 
-/// How bad a problem is.
+/// The severity of a problem.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -311,9 +306,9 @@ impl Kind {
 pub enum Weight {
     /// Clients are not served, or not reliably.
     Outage,
-    /// Clients are served, with less reserve than configured.
+    /// Clients are served, with less redundancy than configured.
     #[default]
     Degraded,
-    /// Nothing to fix: an operator wanted it (a drained server, a handover), or it is over.
+    /// Nothing to fix: an operator has caused it (a drained server, a handover), or it has ended.
     Intended,
 }

@@ -28,7 +28,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 const RECENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often [`follow`] searches for new proxies.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Batches that wait to be printed.
+/// How many batches may wait to be printed.
 const QUEUE: usize = 4;
 
 /// A connection to a proxy.
@@ -97,9 +97,9 @@ fn ask_including_hung(request: &ProxyRequest) -> io::Result<Vec<Option<(Connecti
 
 /// The state of all proxies; one that hangs is [`ProxyStatus::silent`].
 pub fn running() -> Vec<ProxyStatus> {
-    let answers = ask_including_hung(&ProxyRequest::Status).unwrap_or_default().into_iter();
-    answers
-        .filter_map(|answer| match answer {
+    let replies = ask_including_hung(&ProxyRequest::Status).unwrap_or_default().into_iter();
+    replies
+        .filter_map(|response| match response {
             Some((_, ProxyReply::Status(status))) => Some(status),
             Some(_) => None,
             None => Some(ProxyStatus { silent: true, ..ProxyStatus::default() }),
@@ -107,7 +107,7 @@ pub fn running() -> Vec<ProxyStatus> {
         .collect()
 }
 
-/// What all proxies run.
+/// The configurations of all proxies.
 pub fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
     let configuration = |(_, reply)| match reply {
         ProxyReply::Configuration(configuration) => Some(configuration),
@@ -116,7 +116,7 @@ pub fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
     Ok(ask(&ProxyRequest::Configuration)?.into_iter().filter_map(configuration).collect())
 }
 
-/// Where a proxy differs from the files that it has loaded. `None`: it cannot be asked.
+/// Where a proxy differs from the files that it has loaded. `None`: the query failed.
 pub fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
     ask(&ProxyRequest::RuntimeChanges).ok()?.into_iter().find_map(|(_, reply)| match reply {
         ProxyReply::RuntimeChanges { pid, changes } if pid == of => Some(changes),
@@ -126,15 +126,15 @@ pub fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
 
 /// The servers that `standfast server` has drained or disabled.
 pub fn overridden_servers() -> Vec<crate::overrides::Target> {
-    let answers = ask(&ProxyRequest::Servers { target: None }).unwrap_or_default().into_iter();
-    let servers = answers.filter_map(|(_, reply)| match reply {
+    let replies = ask(&ProxyRequest::Servers { target: None }).unwrap_or_default().into_iter();
+    let servers = replies.filter_map(|(_, reply)| match reply {
         ProxyReply::Servers(servers) => Some(servers),
         _ => None,
     });
     servers.flatten().filter(|it| it.overrides.state.is_some()).map(|it| it.name).collect()
 }
 
-/// Asks the proxy whose serving process is `pid`. With `-W`, its socket is named after its master.
+/// Queries the proxy whose serving process is `pid`. With `-W`, its socket is named after its master.
 fn ask_one(pid: u32, request: &ProxyRequest) -> Option<ProxyReply> {
     let owners = [Some(pid), sys::process::parent_of(pid)].into_iter().flatten();
     let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(Service::Proxy.name(it)));
@@ -152,7 +152,7 @@ pub fn running_slowly() -> Vec<ProxyStatus> {
     responses.into_iter().filter_map(status).collect()
 }
 
-/// What a proxy runs. `None`: it cannot be asked.
+/// The configuration that a proxy has loaded. `None`: the query failed.
 pub fn loaded(pid: u32) -> Option<LoadedConfiguration> {
     match ask_one(pid, &ProxyRequest::Loaded)? {
         ProxyReply::Loaded(loaded) if loaded.pid == pid => Some(*loaded),
@@ -160,7 +160,7 @@ pub fn loaded(pid: u32) -> Option<LoadedConfiguration> {
     }
 }
 
-/// The present entries of a proxy's maps and ACL files. `None`: it cannot be asked.
+/// The current entries of a proxy's maps and ACL files. `None`: the query failed.
 pub fn lists(pid: u32, names: Vec<String>) -> Option<Vec<Option<ListContent>>> {
     match ask_one(pid, &ProxyRequest::Lists { names })? {
         ProxyReply::Lists(lists) => Some(lists),
@@ -168,10 +168,10 @@ pub fn lists(pid: u32, names: Vec<String>) -> Option<Vec<Option<ListContent>>> {
     }
 }
 
-/// The certificates that all proxies show to clients; none where nobody may ask.
+/// The certificates that all proxies present to clients; empty without permission to query them.
 pub fn certificates() -> Vec<ServedCertificate> {
-    let answers = ask(&ProxyRequest::Certificates).unwrap_or_default().into_iter();
-    let certificates = answers.filter_map(|(_, reply)| match reply {
+    let replies = ask(&ProxyRequest::Certificates).unwrap_or_default().into_iter();
+    let certificates = replies.filter_map(|(_, reply)| match reply {
         ProxyReply::Certificates(certificates) => Some(certificates),
         _ => None,
     });
@@ -180,8 +180,8 @@ pub fn certificates() -> Vec<ServedCertificate> {
 
 /// The files that all proxies have loaded.
 pub fn inputs() -> Vec<ProxyInputs> {
-    let answers = ask(&ProxyRequest::Inputs).unwrap_or_default().into_iter();
-    let inputs = answers.filter_map(|(_, reply)| match reply {
+    let replies = ask(&ProxyRequest::Inputs).unwrap_or_default().into_iter();
+    let inputs = replies.filter_map(|(_, reply)| match reply {
         ProxyReply::Inputs(inputs) => Some(inputs),
         _ => None,
     });
@@ -190,18 +190,18 @@ pub fn inputs() -> Vec<ProxyInputs> {
 
 /// What the proxies that are not stopping use now, by their pid.
 pub fn contents() -> HashMap<u32, Vec<Item>> {
-    let answers = ask(&ProxyRequest::Contents).unwrap_or_default().into_iter();
-    let contents = answers.filter_map(|(_, reply)| match reply {
+    let replies = ask(&ProxyRequest::Contents).unwrap_or_default().into_iter();
+    let contents = replies.filter_map(|(_, reply)| match reply {
         ProxyReply::Contents { pid, items } => Some((pid, items?)),
         _ => None,
     });
     contents.collect()
 }
 
-/// The revocation lists that all proxies have in memory; none where nobody may ask.
+/// The revocation lists that all proxies have in memory; empty without permission to query them.
 pub fn revocation_lists() -> Vec<LoadedList> {
-    let answers = ask(&ProxyRequest::Revocations).unwrap_or_default().into_iter();
-    let lists = answers.filter_map(|(_, reply)| match reply {
+    let replies = ask(&ProxyRequest::Revocations).unwrap_or_default().into_iter();
+    let lists = replies.filter_map(|(_, reply)| match reply {
         ProxyReply::Revocations(lists) => Some(lists),
         _ => None,
     });
@@ -210,30 +210,30 @@ pub fn revocation_lists() -> Vec<LoadedList> {
 
 /// The reply of each proxy to a query for recent requests; `None` if it hangs.
 pub fn recent(query: &Query) -> io::Result<Vec<Option<ProxyReply>>> {
-    let answers = ask_including_hung(&ProxyRequest::Recent { query: query.clone() })?.into_iter();
-    Ok(answers.map(|answer| answer.map(|(_, reply)| reply)).collect())
+    let replies = ask_including_hung(&ProxyRequest::Recent { query: query.clone() })?.into_iter();
+    Ok(replies.map(|response| response.map(|(_, reply)| reply)).collect())
 }
 
 /// Calls `take` with the requests of all proxies, until it fails or no proxy is left.
 pub fn follow<E: From<io::Error>>(
-    choice: &Choice,
+    filter: &Choice,
     mut take: impl FnMut(Batch) -> Result<(), E>,
     refusal: fn(String) -> E,
 ) -> Result<(), E> {
-    let (sender, told) = sync_channel(QUEUE);
+    let (sender, receiver) = sync_channel(QUEUE);
     let mut known = BTreeSet::new();
-    let request = ProxyRequest::Requests { choice: choice.clone() };
+    let request = ProxyRequest::Requests { choice: filter.clone() };
     loop {
         let mut refused = None;
-        for answer in ask_including_hung(&request)? {
-            let Some((connection, reply)) = answer else {
+        for response in ask_including_hung(&request)? {
+            let Some((connection, reply)) = response else {
                 refused = Some(SILENT.to_owned());
                 continue;
             };
             match reply {
                 ProxyReply::Requests(Batch { pid, .. }) if known.insert(pid) => {
                     let to = sender.clone();
-                    thread::spawn(move || pass_on(connection, pid, &to));
+                    thread::spawn(move || forward_batches(connection, pid, &to));
                 }
                 ProxyReply::Error(reason) => refused = Some(reason),
                 _ => {}
@@ -245,7 +245,7 @@ pub fn follow<E: From<io::Error>>(
         }
         let until = Instant::now() + SEARCH_INTERVAL;
         loop {
-            match told.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match receiver.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok((_, Some(batch))) => take(batch)?,
                 Ok((pid, None)) => {
                     known.remove(&pid);
@@ -257,13 +257,13 @@ pub fn follow<E: From<io::Error>>(
     }
 }
 
-/// Passes on what a proxy tells, and at last that it has ended.
-fn pass_on(mut connection: Connection, pid: u32, to: &SyncSender<(u32, Option<Batch>)>) {
+/// Forwards a proxy's batches, and then `None` when its connection ends.
+fn forward_batches(mut connection: Connection, pid: u32, to: &SyncSender<(u32, Option<Batch>)>) {
     while let Ok(ProxyReply::Requests(batch)) = connection.reply() {
         if to.send((pid, Some(batch))).is_err() {
             return;
         }
     }
-    // Nobody may listen any more.
+    // The receiver may be gone.
     let _ = to.send((pid, None));
 }

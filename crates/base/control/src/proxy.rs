@@ -42,14 +42,14 @@ use crate::{Timestamp, termination};
 
 pub use crate::sockets::DIRECTORY;
 
-/// How long a proxy that was told to stop waits for those who depend on it.
+/// How long a stopping proxy waits for the watchers that depend on it.
 pub const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 
-/// The longest that a proxy which was told to stop keeps serving the clients of addresses that leave. systemd kills a
-/// service after 90 s.
+/// The longest that a stopping proxy keeps serving the clients of leaving addresses. systemd kills a service after 90
+/// s.
 pub const STOP_DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long [`AddressAction::Leave`] holds unless it is repeated.
+/// How long [`AddressAction::Leave`] stays in effect unless it is repeated.
 pub const LEAVING_LEASE: Duration = Duration::from_secs(3);
 
 /// Something that a virtual router can depend on.
@@ -107,17 +107,17 @@ impl TryFrom<String> for Part {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum ProxyRequest {
-    /// The state, in short ([`ProxyReply::Status`]).
+    /// A summary of the state ([`ProxyReply::Status`]).
     Status,
-    /// Tells now and after each change which of these parts can serve ([`ProxyReply::Serving`]). The
-    /// proxy waits for this client before it stops.
+    /// Reports now and after each change which of these parts can serve ([`ProxyReply::Serving`]). The proxy waits for
+    /// this client before it stops.
     Watch {
         /// What the client depends on.
         parts: Vec<Part>,
     },
-    /// The client that watches does not need the proxy any more: it may stop.
+    /// The watching client no longer needs the proxy, which may now stop.
     Release,
-    /// The configuration in force ([`ProxyReply::Configuration`]).
+    /// The active configuration ([`ProxyReply::Configuration`]).
     Configuration,
     /// The files that it has loaded, with their digests ([`ProxyReply::Inputs`]).
     Inputs,
@@ -130,29 +130,23 @@ pub enum ProxyRequest {
     },
     /// The digests of the files as it uses them now, with runtime changes ([`ProxyReply::Contents`]).
     Contents,
-    /// What it runs, for a comparison with other files ([`ProxyReply::Loaded`]).
+    /// The loaded configuration, for a comparison with other files ([`ProxyReply::Loaded`]).
     Loaded,
     /// The entries of maps and ACL files ([`ProxyReply::Lists`]).
     Lists {
         /// Their names in the runtime API.
         names: Vec<String>,
     },
-    /// What clients are shown now ([`ProxyReply::Certificates`]).
+    /// The certificates that clients are served now ([`ProxyReply::Certificates`]).
     Certificates,
-    /// The lists of `crl-file` in force ([`ProxyReply::Revocations`]).
+    /// The active lists of `crl-file` ([`ProxyReply::Revocations`]).
     Revocations,
     /// What has changed since the files were loaded ([`ProxyReply::RuntimeChanges`]).
     RuntimeChanges,
-    /// Tells requests as they end, from now on ([`ProxyReply::Requests`]).
-    Requests {
-        /// Which ones.
-        choice: Choice,
-    },
+    /// Streams requests as they complete, from now on ([`ProxyReply::Requests`]).
+    Requests { choice: Choice },
     /// Recent failed and slow requests ([`ProxyReply::Recent`]).
-    Recent {
-        /// Which ones.
-        query: Query,
-    },
+    Recent { query: Query },
     /// Replaces all overrides. The reply comes once they are in effect on all threads ([`ProxyReply::Overridden`]).
     Overrides {
         /// All records of this node, oldest first.
@@ -178,10 +172,10 @@ pub enum ProxyRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AddressAction {
-    /// Nothing.
+    /// Only counts them.
     Count,
-    /// The address is leaving, for [`LEAVING_LEASE`]: HTTP clients are asked to reconnect. A proxy that was told to stop
-    /// waits for the others, at most for [`STOP_DRAIN_LIMIT`].
+    /// The address is leaving, for [`LEAVING_LEASE`]: HTTP clients are asked to reconnect. A stopping proxy waits for
+    /// the other clients, at most for [`STOP_DRAIN_LIMIT`].
     Leave,
     /// The address is no longer leaving.
     Stay,
@@ -204,7 +198,6 @@ pub struct Flow {
 
 impl ApiRequest for ProxyRequest {}
 
-/// An answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "reply", content = "value")]
 pub enum ProxyReply {
@@ -212,17 +205,17 @@ pub enum ProxyReply {
     Status(ProxyStatus),
     /// To [`ProxyRequest::Watch`], now and after each change.
     Serving {
-        /// The parts that were asked for.
+        /// The parts that the client watches.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         watched: Vec<Part>,
         /// Those of the watched parts that can serve.
         parts: Vec<Part>,
-        /// Those of them that are backends whose usable servers all wait for their first check.
+        /// The backends among `parts` whose usable servers all await their first check.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         untried: Vec<Part>,
-        /// It was told to stop, and waits for [`ProxyRequest::Release`].
+        /// The proxy was asked to stop, and waits for [`ProxyRequest::Release`].
         leaving: bool,
-        /// A thread that serves clients stands still.
+        /// A worker thread is stalled.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         stalled: bool,
     },
@@ -254,8 +247,8 @@ pub enum ProxyReply {
         /// Where it differs from its files.
         changes: Vec<RuntimeChange>,
     },
-    /// To [`ProxyRequest::Requests`]: at once without any, so that the client knows that it misses none from
-    /// now on; then as they end.
+    /// To [`ProxyRequest::Requests`]. The first batch is empty and confirms the subscription; the others follow as
+    /// requests complete.
     Requests(Batch),
     /// To [`ProxyRequest::Recent`].
     Recent(Recorded),
@@ -276,16 +269,13 @@ pub enum ProxyReply {
 
 impl ProxyReply {
     /// Parses one line. Its large deserializer is compiled here once, and all clients share it.
-    ///
-    /// # Errors
-    /// The line is no reply that this version knows.
     #[inline(never)]
     pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(line)
     }
 }
 
-/// What a proxy runs.
+/// The configuration files that a proxy has loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyConfiguration {
     /// The process that serves.
@@ -301,18 +291,18 @@ pub struct RuntimeChange {
     pub subject: String,
     /// Which of its settings, such as `weight`; or [`Self::ADDED`], or [`Self::DELETED`].
     pub setting: String,
-    /// Of the present value.
+    /// The digest of the current value.
     pub digest: u64,
 }
 
 impl RuntimeChange {
-    /// The files do not have the subject.
+    /// The subject is not in the files.
     pub const ADDED: &str = "added";
-    /// Only the files have it.
+    /// The subject is only in the files.
     pub const DELETED: &str = "deleted";
 }
 
-/// A certificate as the process has it in memory: the file may be another one by now.
+/// A certificate as the process has it in memory. The file may have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServedCertificate {
     /// Its file.
@@ -321,44 +311,44 @@ pub struct ServedCertificate {
     pub until: i64,
 }
 
-/// A revocation list as it was read: the file may have another one by now.
+/// A revocation list as it was read. The file may have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadedList {
     /// Its file.
     pub path: PathBuf,
-    /// The name of its authority, in a form for comparisons.
+    /// The name of its CA, normalised for comparisons.
     pub issuer: Vec<u8>,
     /// When it was made, seconds since 1970.
     pub since: i64,
 }
 
-/// A proxy's state, in short.
+/// A summary of a proxy's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyStatus {
     /// The process that serves.
     pub pid: u32,
     /// Seconds since it started.
     pub uptime: u64,
-    /// It accepts nobody any more, and ends with its last connection.
+    /// It accepts no more clients, and exits after its last connection.
     pub stopping: bool,
-    /// It does not answer; nothing else is known of it.
+    /// It does not respond; all other fields are unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
-    /// A thread that serves clients has stood still for five seconds or more.
+    /// A worker thread has been stalled for five seconds or more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stalled: bool,
-    /// Connections of clients now.
+    /// Current client connections.
     pub connections: u32,
-    /// The most that it accepts, with those that a reload has left behind; `None`: without limit.
+    /// The connection limit, which also counts connections from before a reload; `None`: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxconn: Option<u32>,
-    /// What has passed since it started.
+    /// The totals since it started.
     pub traffic: Traffic,
     /// Seconds since the last connection that could not be accepted, because the process has no descriptors
     /// left (`ulimit -n`), or the system no memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exhausted: Option<u32>,
-    /// Why the last reload was refused: the configuration before it stays in force.
+    /// Why the last reload was refused. The previous configuration stays active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reload_refused: Option<String>,
     /// In the order of the file.
@@ -394,7 +384,6 @@ impl SlotShortage {
         format!("{unserved} of {} instances {verb} no traffic", self.instances)
     }
 
-    /// The cause.
     pub fn why(&self) -> String {
         let Self { name, instances, slots, .. } = self;
         format!("{name} has {instances} records, but server-template has slots for only {slots}")
@@ -416,7 +405,6 @@ pub struct PeerLink {
     pub section: String,
     /// The name of the peer.
     pub name: String,
-    /// Its address.
     pub address: String,
     /// Seconds without a session; `None`: the link is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -426,7 +414,7 @@ pub struct PeerLink {
     pub error: String,
 }
 
-/// What has passed through a proxy.
+/// The traffic totals of a proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     /// Requests, and sessions in mode tcp.
@@ -440,16 +428,14 @@ pub struct Traffic {
     pub bytes_out: u64,
 }
 
-/// A frontend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontend {
-    /// Its name.
     pub name: String,
     /// `OPEN`, `FULL` or `PAUSED`.
     pub state: String,
-    /// Sessions now.
+    /// Current sessions.
     pub sessions: u32,
-    /// Handshakes that failed lately.
+    /// Handshakes that failed recently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<Failures>,
     /// Most requests fail without having reached a backend that has servers.
@@ -457,25 +443,23 @@ pub struct Frontend {
     pub outage: Option<Outage>,
 }
 
-/// A backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// Its name.
     pub name: String,
     /// `UP` or `DOWN`.
     pub state: String,
-    /// Sessions now.
+    /// Current sessions.
     pub sessions: u32,
     /// Requests since the process started, and sessions in mode tcp.
     pub requests: u64,
-    /// Those that were answered with status 500 and above, and connections that failed.
+    /// Requests that got status 500 or above, and connections that failed.
     pub errors: u64,
-    /// How many requests took how long until the response began, in the classes of [`crate::latency`].
+    /// A histogram of the time until the response started, in the classes of [`crate::latency`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub latency: Vec<u64>,
     /// In the order of the file.
     pub servers: Vec<Server>,
-    /// Sessions that failed lately before they had a server.
+    /// Sessions that failed recently before they had a server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<Failures>,
     /// Most requests fail.
@@ -488,9 +472,9 @@ pub struct Backend {
 pub struct Outage {
     /// Requests that got status 500 or above, or no response.
     pub failed: u64,
-    /// All requests of that time.
+    /// All requests in that period.
     pub among: u64,
-    /// The length of that time.
+    /// The length of that period.
     pub seconds: u64,
     /// The status of the last failed request; 0: none was sent.
     pub status: u16,
@@ -498,31 +482,29 @@ pub struct Outage {
     pub ended: String,
 }
 
-/// A server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Its name.
     pub name: String,
     /// `IP:PORT` or `unix`; empty: not known yet.
     pub address: String,
-    /// As HAProxy's statistics say it: `UP`, `DOWN 1/2`, `MAINT`, `DRAIN`, `no check`.
+    /// As in HAProxy's statistics: `UP`, `DOWN 1/2`, `MAINT`, `DRAIN`, `no check`.
     pub state: String,
-    /// Its weight now.
+    /// Its current weight.
     pub weight: u32,
-    /// Sessions now.
+    /// Current sessions.
     pub sessions: u32,
-    /// As those of a backend.
+    /// See [`Backend::requests`].
     pub requests: u64,
-    /// Likewise.
+    /// See [`Backend::errors`].
     pub errors: u64,
     /// Seconds since the state last changed.
     pub changed: u32,
-    /// What the last check said; empty without checks.
+    /// The result of the last check; empty without checks.
     pub check: String,
     /// The free text of that result: what the server sent, or what was expected. Only for root.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
-    /// While it is down by an HTTP check: a command that asks the same.
+    /// While an HTTP check has it down: a command that repeats the check.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by_hand: String,
     /// Its overrides from `standfast server`.
@@ -531,38 +513,37 @@ pub struct Server {
     /// What else has drained it or put it into maintenance at run time: `command`, `agent`, `track` or `check`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub withdrawn_by: String,
-    /// Sessions that failed lately.
+    /// Sessions that failed recently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<Failures>,
 }
 
-/// What failures say about the service.
+/// The category of failures, which determines their severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Nature {
     /// A server has failed, or a certificate was refused.
     #[default]
     Fault,
-    /// The clients asked for what is not offered, as scanners do: no TLS, an old version, a name without a backend.
+    /// Clients requested something that is not offered, as scanners do: no TLS, an old version, a name without a
+    /// backend.
     Stray,
-    /// Tunnels timed out after their server had answered: the usual end of a connection that nobody needs.
+    /// Tunnels timed out after their server had responded: the usual end of an unused connection.
     Idle,
 }
 
 /// Sessions that failed in the same way, with pauses of less than ten minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
-    /// How they ended, by the two letters of the log ([`crate::termination`]); empty: in the handshake.
+    /// Their termination state, two letters ([`crate::termination`]); empty: they failed in the handshake.
     pub ended: String,
-    /// What was wrong with the last one, if that is known.
+    /// The cause of the last failure, if it is known.
     pub reason: String,
-    /// What they say about the service.
     pub nature: Nature,
-    /// How many.
     pub count: u64,
-    /// How many in the last one to two minutes.
+    /// The failures in the last one to two minutes.
     pub recent: u64,
-    /// Among how many requests or handshakes of that time.
+    /// All requests or handshakes in that period.
     pub among: u64,
     /// Seconds since the first one.
     pub first: u32,
@@ -571,19 +552,19 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// What failed so many seconds ago fails now.
-    const NOW: u32 = 60;
-    /// Fewer failures are accidents.
+    /// A failure counts as current for this many seconds.
+    const CURRENT_SECONDS: u32 = 60;
+    /// Fewer failures are treated as isolated.
     const SEVERAL: u64 = 3;
-    /// With fewer, a share says little.
+    /// With fewer failures, a small percentage is not significant.
     const MANY: u64 = 20;
 
-    /// Whether they go on, and are no accident.
+    /// Whether the failures are ongoing and not isolated.
     pub fn is_current(&self) -> bool {
-        self.last < Self::NOW && self.count >= Self::SEVERAL
+        self.last < Self::CURRENT_SECONDS && self.count >= Self::SEVERAL
     }
 
-    /// How bad they are. `None`: a healthy site has as many.
+    /// Their severity. `None`: the rate is normal for a healthy site.
     pub fn weight(&self) -> Option<Weight> {
         let is_one_in = |part: u64| self.recent.saturating_mul(part) >= self.among;
         let is_many = self.recent >= Self::MANY;
@@ -595,7 +576,7 @@ impl Failures {
             Nature::Stray => (false, is_one_in(2) || is_many && is_one_in(20)),
             Nature::Idle => return None,
         };
-        // What any client can cause, a failed handshake included, is never an outage.
+        // Failures that any client can cause, such as failed handshakes, are never an outage.
         let is_outage = is_severe && !self.ended.is_empty();
         let weight = if is_outage { Weight::Outage } else { Weight::Degraded };
         (self.is_current() && (is_severe || is_notable)).then_some(weight)
@@ -610,12 +591,12 @@ impl Failures {
         format!("{count} times{code}{share}")
     }
 
-    /// No backend was chosen: the log has the same letters as for a server that refuses.
+    /// No backend was chosen. The log shows the same termination state as for a refused connection.
     fn is_unrouted(&self) -> bool {
         self.nature == Nature::Stray && self.ended == "SC"
     }
 
-    /// What goes wrong, in words.
+    /// Describes the failure.
     pub fn what(&self) -> String {
         match termination::explain(&self.ended) {
             Some(_) if self.is_unrouted() => "no backend was chosen".to_owned(),
@@ -643,10 +624,10 @@ impl Failures {
     }
 }
 
-/// The answer of `/v1/explain` about frontends, backends and servers.
+/// The response of `/v1/explain` about frontends, backends and servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Named {
-    /// The proxies that have the name, each with nothing but what has it. A server stands in its backend.
+    /// The proxies that know the name, each reduced to the matching objects. A server is listed in its backend.
     pub proxies: Vec<ProxyStatus>,
     /// Their recent failed and slow requests, on all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -654,7 +635,7 @@ pub struct Named {
 }
 
 impl Named {
-    /// What has this name. `None`: no proxy knows it.
+    /// Finds the objects with this name. `None`: no proxy knows it.
     pub fn among(proxies: &[ProxyStatus], name: &str) -> Option<Self> {
         let mut proxies = proxies.to_vec();
         proxies.retain_mut(|proxy| {
@@ -713,7 +694,7 @@ impl Named {
 }
 
 impl Server {
-    /// Whether `name` means this server of `backend`: `app/web1`, `web1`, or its address with or without the port.
+    /// Whether `name` selects this server of `backend`: `app/web1`, `web1`, or its address with or without the port.
     pub fn answers_to(&self, backend: &str, name: &str) -> bool {
         self.name == name
             || name.split_once('/') == Some((backend, &self.name))
@@ -742,7 +723,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_lines_that_people_can_type() {
+    fn messages_have_a_readable_json_form() {
         let parts = vec![Part::Proxy, Part::Backend("app".into())];
         let watch = ProxyRequest::Watch { parts: parts.clone() };
         let text = r#"{"request":"watch","parts":["haproxy","backend app"]}"#;
@@ -762,7 +743,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_weigh_by_their_share() {
+    fn severity_depends_on_the_failure_rate() {
         let (outage, degraded) = (Some(Weight::Outage), Some(Weight::Degraded));
         for (nature, recent, among, weight) in [
             (Nature::Stray, 3, 203, None),

@@ -92,7 +92,6 @@ pub struct Cause {
     pub server_status: Option<u16>,
     /// The first two letters of the termination state.
     pub termination: String,
-    /// The frontend.
     pub frontend: String,
     /// The backend, if one was selected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -114,7 +113,7 @@ impl Cause {
         let meaning =
             termination::meaning_for(state, self.backend.is_some(), self.server.is_some())
                 .filter(|_| state != "--")
-                // The start of the sentence names the status.
+                // The prefix below already names the status.
                 .map(|text| text.split("; the client got").next().unwrap_or(text))
                 .map_or(String::new(), |text| format!(": {text} ({state})"));
         match (self.kind, self.status, self.server_status) {
@@ -133,7 +132,6 @@ impl Cause {
 /// A number of requests, and when they ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// How many.
     pub count: u64,
     /// When the first one ended.
     pub first: Timestamp,
@@ -144,7 +142,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Adds other requests.
+    /// Adds the requests of another tally.
     pub fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.first = self.first.min(other.first);
@@ -156,10 +154,8 @@ impl Tally {
 /// The requests with one cause on one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// What they have in common.
     #[serde(flatten)]
     pub cause: Cause,
-    /// All of them.
     #[serde(flatten)]
     pub tally: Tally,
     /// The most frequent paths first. If their counts add up to less than the group's, each is a lower bound.
@@ -178,7 +174,6 @@ pub struct Group {
 pub struct PathCount {
     /// Without parameters. Bytes outside printable ASCII are percent-encoded, and `…` ends a truncated path.
     pub path: String,
-    /// How many.
     pub count: u64,
 }
 
@@ -227,7 +222,7 @@ impl Group {
 pub struct Summary {
     /// The number of failed requests, including those in no group.
     pub failed: u64,
-    /// The number of slow requests, likewise.
+    /// The number of slow requests, including those in no group.
     pub slow: u64,
     /// Further requests that may match the filters, but whose server or path was not kept.
     pub uncertain: u64,
@@ -283,9 +278,8 @@ impl Summary {
 /// One proxy's response to a [`Query`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recorded {
-    /// Earlier requests are not kept, or preceded the process.
+    /// Earlier requests were dropped, or preceded the process.
     pub kept_since: Timestamp,
-    /// The requests.
     pub summary: Summary,
 }
 
@@ -297,10 +291,9 @@ pub struct Report {
     pub since: Timestamp,
     /// The end of the window, by the clock of the first node.
     pub until: Timestamp,
-    /// The requests.
     #[serde(flatten)]
     pub summary: Summary,
-    /// The nodes that were asked, this one first.
+    /// The nodes that were queried, this one first.
     pub nodes: Vec<Source>,
 }
 
@@ -322,7 +315,7 @@ pub struct Source {
     /// Why all or some of its requests are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<String>,
-    /// [`Self::missed`] says that a filter is invalid there.
+    /// [`Self::missed`] reports that a filter is invalid on that node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refused: bool,
     /// Its paths and examples are left out, for lack of access rights.

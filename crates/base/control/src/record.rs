@@ -13,12 +13,10 @@ pub const REMOVED: &str = "removed-by-others";
 /// An event in a role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// Greater than that of every earlier record of the role, also of its earlier processes. In a stream,
-    /// a gap within the records of one process means lost records.
+    /// Greater than that of every earlier record of the role, including those of its earlier processes. In a stream, a
+    /// gap within the records of one process means lost records.
     pub seq: u64,
-    /// When.
     pub time: Timestamp,
-    /// Its severity.
     pub severity: Severity,
     /// The instance or group concerned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,8 +70,9 @@ fn without_expected(result: &str) -> String {
 }
 
 impl Record {
-    /// Whether this is about an instance, a group, a server or its backend: `10.0.0.2:80 of 198.51.100.1:80`
-    /// is about both, and so is `app/web1`. Virtual and real servers may be written as in orders.
+    /// Whether this record concerns the named instance, group, server or backend. The subjects `10.0.0.2:80 of
+    /// 198.51.100.1:80` and `app/web1` each concern both of their parts. Virtual and real servers may be written as in
+    /// commands.
     pub fn is_about(&self, name: &str) -> bool {
         let wanted = ServerPattern::of(name);
         // `[GROUP]:0`

@@ -8,13 +8,13 @@ use sorting::Arrange as _;
 use crate::{Record, Severity, Timestamp};
 
 /// Maximum number of records per subject, and for events without a subject.
-const KEPT: usize = 64;
+const DEFAULT_LIMIT: usize = 64;
 
-/// The records of a role. A clone shares them: it is cheap, and another thread can unpack it.
+/// The records of a role. A clone shares them, so it is cheap, and another thread can unpack it.
 #[derive(Clone, Debug)]
 pub struct Records {
     seq: u64,
-    most: usize,
+    limit: usize,
     by_subject: HashMap<Arc<str>, Arc<VecDeque<Packed>>>,
 }
 
@@ -25,7 +25,7 @@ struct Packed {
     time: Timestamp,
     severity: Severity,
     texts: Box<str>,
-    /// Of each text, or [`ABSENT`].
+    /// The length of each text, or [`ABSENT`].
     lengths: [u32; 7],
 }
 
@@ -61,20 +61,20 @@ impl From<&Packed> for Record {
 
 impl Default for Records {
     fn default() -> Self {
-        Self { seq: 0, most: KEPT, by_subject: HashMap::new() }
+        Self { seq: 0, limit: DEFAULT_LIMIT, by_subject: HashMap::new() }
     }
 }
 
 impl Records {
-    /// No records. Their numbers will be greater than those of all processes that started earlier, unless
-    /// one had a million records a second.
+    /// An empty store whose numbers are greater than those of all processes that started earlier, unless one wrote a
+    /// million records per second.
     pub fn starting(at: Timestamp) -> Self {
         Self { seq: at.micros, ..Self::default() }
     }
 
     /// Sets the maximum number of records per subject.
-    pub fn keep(&mut self, most: usize) {
-        self.most = most;
+    pub fn keep(&mut self, limit: usize) {
+        self.limit = limit;
     }
 
     /// Restores the records of an earlier process, oldest first, with their numbers.
@@ -91,15 +91,14 @@ impl Records {
         self.add_under(&subject, record)
     }
 
-    /// Numbers a record and stores it with those of another subject: a real server's with its
-    /// virtual server's.
+    /// Numbers a record and stores it under another subject, such as a real server's record under its virtual server.
     pub fn add_under(&mut self, subject: &str, mut record: Record) -> Record {
         self.seq += 1;
         record.seq = self.seq;
-        // Of thousands of virtual servers most never get a second one.
+        // There may be thousands of virtual servers, and most never get a second record.
         let kept = self.by_subject.entry(subject.into());
         let kept = Arc::make_mut(kept.or_insert_with(|| VecDeque::with_capacity(1).into()));
-        while kept.len() >= self.most.max(1) {
+        while kept.len() >= self.limit.max(1) {
             kept.pop_front();
         }
         kept.push_back((&record).into());
@@ -116,7 +115,7 @@ impl Records {
             .collect()
     }
 
-    /// The number that was given last.
+    /// The number of the latest record.
     pub fn last_number(&self) -> u64 {
         self.seq
     }
@@ -126,8 +125,8 @@ impl Records {
         self.after(0)
     }
 
-    /// Those with greater numbers than this, oldest first. A number that is still to come was given
-    /// before the clock was set back: all are newer.
+    /// The records with numbers above `seq`, oldest first. A `seq` beyond the latest number predates a backward step of
+    /// the clock, so all records are returned.
     pub fn after(&self, seq: u64) -> Vec<Record> {
         let seq = if seq > self.seq { 0 } else { seq };
         let newer =
@@ -137,13 +136,13 @@ impl Records {
         newer
     }
 
-    /// Removes the records of other subjects, after a reload.
+    /// Removes the records of unknown subjects, after a reload.
     pub fn retain(&mut self, known: impl Fn(&str) -> bool) {
         self.by_subject.retain(|subject, _| subject.is_empty() || known(subject));
     }
 
-    /// Moves the records of the subjects that a reload renamed, from the first name to the second. All at once: one
-    /// may get the name that another one had.
+    /// Moves the records of the subjects that a reload renamed, given pairs of old and new name. All move at once,
+    /// because a subject may get the old name of another.
     pub fn rename<'a>(&mut self, names: impl Iterator<Item = (&'a str, &'a str)>) {
         let taken = names.filter_map(|(old, new)| Some((self.by_subject.remove(old)?, new)));
         let taken: Vec<_> = taken.collect();
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_was() {
+    fn record_survives_packing() {
         let texts = [None, Some(""), Some("größer"), Some("x")].map(|it| it.map(str::to_owned));
         let [from, to, cause, hint] = texts;
         let mut records = Records::default();
@@ -185,20 +184,20 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_first_and_numbers_go_on() {
+    fn oldest_records_are_dropped_and_numbering_continues() {
         let mut records = Records::default();
-        for n in 0..KEPT + 3 {
+        for n in 0..DEFAULT_LIMIT + 3 {
             records.add(record("A", &n.to_string()));
         }
         records.add(record("B", "b"));
         let of_a = records.of("A");
-        assert_eq!(of_a.len(), KEPT);
+        assert_eq!(of_a.len(), DEFAULT_LIMIT);
         assert_eq!(of_a[0].message, "3");
-        assert_eq!(records.all().last().map(|r| r.seq), Some(KEPT as u64 + 4));
+        assert_eq!(records.all().last().map(|r| r.seq), Some(DEFAULT_LIMIT as u64 + 4));
     }
 
     #[test]
-    fn a_new_life_goes_on_with_the_numbers_of_the_last() {
+    fn resumed_process_continues_the_numbering() {
         let (mut first, mut second) = (Records::default(), Records::default());
         for subject in ["A", "B", "A"] {
             first.add(record(subject, "x"));
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_without_memory_has_greater_numbers() {
+    fn process_without_saved_records_uses_greater_numbers() {
         let mut first = Records::starting(Timestamp::from_micros(5_000_000));
         let last = first.add(record("A", "x")).seq;
         let mut second = Records::starting(Timestamp::from_micros(6_000_000));
@@ -221,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_a_part_are_with_those_of_the_whole() {
+    fn records_can_be_stored_under_another_subject() {
         let mut records = Records::default();
         records.keep(2);
         for text in ["1", "2", "3"] {
@@ -234,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_subjects_are_forgotten_and_the_node_is_not() {
+    fn retain_keeps_known_subjects_and_node_records() {
         let mut records = Records::default();
         for subject in ["A", "B", ""] {
             records.add(record(subject, "x"));
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_instance_keeps_its_past() {
+    fn renamed_instance_keeps_its_records() {
         let mut records = Records::default();
         records.add(record("A", "x"));
         records.rename([("A", "B")].into_iter());

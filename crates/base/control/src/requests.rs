@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// Which requests somebody wants to see: those that fit to everything that is given. The proxy reads the
-/// texts, and says what is wrong with them.
+/// Selects the requests that match all given fields. The proxy parses the texts, and reports errors in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Choice {
@@ -19,36 +18,38 @@ pub struct Choice {
     pub server: Option<String>,
     /// `404`, `5xx` or `400-499`.
     pub status: Option<String>,
-    /// It took longer than this, in milliseconds.
+    /// The minimum duration in milliseconds, exclusive.
     pub slower_than_ms: Option<u64>,
-    /// What its path begins with.
+    /// A prefix of the path.
     pub path: Option<String>,
     /// The client's address, or its network.
     pub client: Option<String>,
     /// A condition as it follows `if` in haproxy.cfg.
     pub condition: Option<String>,
-    /// Whether values in paths and queries are shown: they may be passwords, keys of sessions and the like.
+    /// Whether values in paths and queries are shown. They may be passwords, session keys or other secrets.
     pub values: bool,
 }
 
 impl Choice {
-    /// Whether it can find out secrets of clients. A path that reaches into parameters finds their values letter by
-    /// letter; the signs that begin them may be encoded, also twice.
+    /// Whether this filter can reveal secrets of clients. A path prefix that extends into parameters can guess their
+    /// values one character at a time. The delimiters before them may be percent-encoded, even twice.
     pub fn tells_secrets(&self) -> bool {
         let path = self.path.as_deref().unwrap_or_default().to_ascii_uppercase();
-        let signs = ["?", "#", ";", "%3F", "%23", "%3B", "%25"];
-        self.values || self.condition.is_some() || signs.iter().any(|sign| path.contains(sign))
+        let delimiters = ["?", "#", ";", "%3F", "%23", "%3B", "%25"];
+        self.values
+            || self.condition.is_some()
+            || delimiters.iter().any(|delimiter| path.contains(delimiter))
     }
 }
 
-/// Requests of a proxy, since the batch before.
+/// The requests of a proxy since the previous batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The process that served them.
     pub pid: u32,
     /// In the order in which they ended.
     pub requests: Vec<Passed>,
-    /// Number of those that are not told, because the reader was too slow.
+    /// The number of requests that were dropped because the reader was too slow.
     #[serde(default)]
     pub missed: u64,
 }
@@ -56,18 +57,17 @@ pub struct Batch {
 /// A request that has ended, or a session in mode tcp.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Passed {
-    /// When it began.
+    /// When it started.
     pub time: Timestamp,
     /// The client; `None`: on a unix socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<SocketAddr>,
-    /// Its method; `None`: in mode tcp, or what came was no request.
+    /// Its method; `None`: in mode tcp, or the input was not a request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// Its path and query as they came.
+    /// Its path and query as received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The frontend.
     pub frontend: String,
     /// The backend, if one was chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,9 +78,8 @@ pub struct Passed {
     /// The response's status; `None`: there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
-    /// How it ended, in the letters of HAProxy's log: `----`, in mode tcp `--`.
+    /// Its termination state, as in HAProxy's log: `----`, in mode tcp `--`.
     pub termination: String,
-    /// Where its time went.
     pub spent: Spent,
     /// Bytes from the client.
     pub bytes_in: u64,
@@ -91,24 +90,24 @@ pub struct Passed {
     pub retries: u32,
 }
 
-/// Where the time of a request went, in milliseconds. The total is the sum of the others.
+/// The duration of each phase of a request, in milliseconds. The total is the sum of the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spent {
     /// Until the client had sent the request's head; in mode tcp: for handshakes.
     pub client: u64,
-    /// In queues, or made to wait by a rule.
+    /// In queues, or delayed by a rule.
     pub queue: u64,
-    /// Until the connection to the server stood.
+    /// Until the connection to the server was established.
     pub connect: u64,
     /// Until the server had sent the response's head.
     pub server: u64,
-    /// While bodies and data were on their way.
+    /// While bodies and data were transferred.
     pub transfer: u64,
     /// From the first byte of the request to the end.
     pub total: u64,
 }
 
-/// Where a request went: `www → api/web2`.
+/// Formats the route of a request: `www → api/web2`.
 pub fn route(frontend: &str, backend: Option<&str>, server: Option<&str>) -> String {
     let server = server.map_or(String::new(), |server| format!("/{server}"));
     match backend.filter(|backend| *backend != frontend) {

@@ -95,7 +95,7 @@ impl Command {
     }
 }
 
-/// The error for a command that does not say which servers it is for.
+/// The error for a command that names no server.
 pub const NO_TARGET: &str = "give `server`, or both `virtual_server` and `real_server`";
 /// Maximum length of a name in bytes.
 const MAX_NAME: usize = 512;
@@ -146,7 +146,7 @@ pub struct NodeOutcome {
     pub address: Option<IpAddr>,
     /// The override is stored there, and in effect in its proxies and its balancer.
     pub confirmed: bool,
-    /// Why it is not.
+    /// Why the node has not confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<Missed>,
 }
@@ -154,7 +154,6 @@ pub struct NodeOutcome {
 /// Why a node has not confirmed a command, or has not listed all of its servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
-    /// The kind of failure.
     pub reason: Reason,
     /// What happened and what to do, without the node's name.
     pub message: String,
@@ -188,7 +187,6 @@ pub struct GroupServers {
     pub nodes: Vec<NodeServers>,
 }
 
-/// The servers of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeServers {
     /// As [`NodeOutcome::name`].
@@ -208,7 +206,7 @@ pub struct NodeServers {
 impl Outcome {
     /// An outcome whose `error` names the nodes that were missed.
     pub fn new(mut message: String, mut nodes: Vec<NodeOutcome>) -> Self {
-        // A node outside the group was not missed: the command was never for it.
+        // A node outside the group does not count as missed: the command does not apply to it.
         let outside = |node: &mut NodeOutcome| {
             node.missed.as_ref().is_some_and(|it| it.reason == Reason::NoGroup)
         };
@@ -231,7 +229,6 @@ impl NodeOutcome {
 }
 
 impl Missed {
-    /// A failure with its message.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
@@ -242,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_a_name_or_an_address() {
+    fn target_is_parsed_from_a_name_or_an_address() {
         for text in
             ["app/web1", "198.51.100.1", "198.51.100.1:80", "2001:db8::1", "[2001:db8::1]:80"]
         {

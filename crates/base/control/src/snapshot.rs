@@ -15,7 +15,6 @@ pub struct Snapshot {
     pub schema: u32,
     /// When this snapshot was taken.
     pub time: Timestamp,
-    /// About the process.
     pub node: Node,
     /// Virtual routers, in the order of the configuration.
     pub instances: Vec<Instance>,
@@ -36,7 +35,7 @@ pub struct Snapshot {
     pub unfit: Vec<String>,
     /// Problems with the configuration or the system, in sentences.
     pub notices: Vec<String>,
-    /// What happened to the node as a whole in the last ten minutes and should not have, oldest first.
+    /// Unexpected events of the whole node in the last ten minutes, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mishaps: Vec<Record>,
 }
@@ -48,16 +47,16 @@ impl Snapshot {
         self.instances.iter().any(Instance::is_split)
     }
 
-    /// Whether a tracked object is down, and an instance has a lower priority for it.
+    /// Whether a tracked object is down and lowers the priority of an instance.
     pub fn lowers_a_priority(&self, tracker: &Tracker) -> bool {
         let mut terms = self.instances.iter().flat_map(|instance| &instance.priority.terms);
-        let is_it = |term: &Term| term.kind == tracker.kind && term.name == tracker.name;
+        let is_tracker = |term: &Term| term.kind == tracker.kind && term.name == tracker.name;
         tracker.state == "down"
-            && terms.any(|term| term.weight.is_some() && !term.reverse && is_it(term))
+            && terms.any(|term| term.weight.is_some() && !term.reverse && is_tracker(term))
     }
 }
 
-/// About the process and its configuration.
+/// The role's process and its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     /// `router_id`, or the host name.
@@ -77,7 +76,7 @@ pub struct Node {
     pub config_generation: u64,
     /// When the current configuration was applied.
     pub config_time: Timestamp,
-    /// Why the last reload was refused, when it was.
+    /// Why the last reload was refused, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reload_refused: Option<String>,
 }
@@ -99,13 +98,12 @@ pub struct Instance {
     pub version: u8,
     /// Virtual router id, 1..=255.
     pub vrid: u8,
-    /// What it is.
     pub state: State,
     /// The state that it would have without its sync group.
     pub wanted: State,
     /// When the state last changed.
     pub since: Timestamp,
-    /// The reason, in one sentence.
+    /// The reason for the last change, in one sentence.
     pub cause: String,
     /// Its priority and how it is computed.
     pub priority: Priority,
@@ -134,7 +132,7 @@ pub struct Instance {
     /// The current master, if it is another router.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master: Option<Peer>,
-    /// Routers with this VRID that were heard, and configured unicast peers.
+    /// Routers with this VRID whose adverts were received, and configured unicast peers.
     pub peers: Vec<Peer>,
     /// While MASTER: another router that is MASTER as well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -142,13 +140,13 @@ pub struct Instance {
     /// Routers with this VRID whose adverts are currently rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<Rejected>,
-    /// While MASTER: routers whose adverts did not fit, and that answer ARP requests for its addresses.
+    /// While MASTER: routers whose adverts did not match, and that respond to ARP requests for its addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub duplicates: Vec<Duplicate>,
     /// Firewall rules of this machine that drop its adverts, or those of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub barriers: Vec<Barrier>,
-    /// Whether it was handed over and does not take part in elections until it is told to reclaim.
+    /// Whether it was handed over, and stays out of the election until it is reclaimed.
     pub handed_over: bool,
     /// Whether it has resigned and waits until a successor takes over.
     pub yielding: bool,
@@ -178,17 +176,19 @@ pub struct Instance {
 impl Instance {
     /// The other routers that are MASTER, or would become so, because adverts are not received or accepted.
     pub fn rivals(&self) -> impl Iterator<Item = IpAddr> {
-        self.heard_rivals().chain(self.silent_masters().map(|it| it.address))
+        self.advertising_rivals().chain(self.silent_masters().map(|it| it.address))
     }
 
-    fn heard_rivals(&self) -> impl Iterator<Item = IpAddr> {
+    fn advertising_rivals(&self) -> impl Iterator<Item = IpAddr> {
         let second = self.second_master.iter().map(|it| it.address);
         second.chain(self.rejected.iter().map(|it| it.address))
     }
 
-    /// Routers that have its addresses too, and send no adverts.
+    /// Routers that also hold its addresses, but send no adverts.
     pub fn silent_masters(&self) -> impl Iterator<Item = &Duplicate> {
-        self.duplicates.iter().filter(|it| self.heard_rivals().all(|heard| heard != it.address))
+        self.duplicates
+            .iter()
+            .filter(|it| self.advertising_rivals().all(|other| other != it.address))
     }
 
     /// Whether it has [rivals](Self::rivals).
@@ -212,11 +212,10 @@ impl Instance {
 pub struct Takeover {
     /// The longest time from the master's death until this router takes over, in seconds.
     pub within: f64,
-    /// Detection time of the BFD session with the master in seconds; without one its adverts alone
-    /// are watched.
+    /// Detection time of the BFD session with the master in seconds; without a session, only its adverts are monitored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bfd: Option<f64>,
-    /// BFD lost a master that was still there, and does not count for so many seconds.
+    /// BFD reported a live master as down, and is ignored for this many seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub distrusted: Option<f64>,
 }
@@ -224,11 +223,9 @@ pub struct Takeover {
 /// Another MASTER, which should yield to this router but does not.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SecondMaster {
-    /// Its address.
     pub address: IpAddr,
-    /// Its priority.
     pub priority: u8,
-    /// For how many seconds it has been heard.
+    /// For how many seconds its adverts have been received.
     pub lasting: f64,
     /// What to check or do.
     pub hint: String,
@@ -237,25 +234,23 @@ pub struct SecondMaster {
 /// A router whose adverts are rejected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rejected {
-    /// Its address.
     pub address: IpAddr,
     /// The reason, as in the log.
     pub reason: String,
     /// What to check or do, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Seconds since its adverts are rejected.
+    /// For how many seconds its adverts have been rejected.
     pub lasting: f64,
     /// Seconds since the last one.
     pub heard_ago: f64,
 }
 
-/// Another router that has a virtual IP, as its answers to ARP requests show.
+/// Another router that holds a virtual IP, as its ARP replies show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Duplicate {
-    /// Its address.
     pub address: IpAddr,
-    /// A virtual IP for which it answers.
+    /// A virtual IP for which it sends ARP replies.
     pub holds: IpAddr,
     /// What was wrong with an advert that it sent earlier, as in the log.
     pub sign: String,
@@ -271,7 +266,6 @@ pub struct Duplicate {
 pub struct Barrier {
     /// What it drops and where, in one sentence.
     pub what: String,
-    /// What comes of it.
     pub consequence: String,
     /// The command that lets adverts pass.
     pub command: String,
@@ -284,7 +278,7 @@ pub struct Barrier {
 pub struct Priority {
     /// As configured, 1..=255.
     pub base: u8,
-    /// In force, 1..=255.
+    /// The priority in use, 1..=255.
     pub effective: u8,
     /// The sum before it is limited to 1..=254.
     pub total: i64,
@@ -297,7 +291,6 @@ pub struct Priority {
 pub struct Term {
     /// `script`, `interface`, `file`, `process`, `bfd`, `source address`.
     pub kind: String,
-    /// Its name.
     pub name: String,
     /// Up, down, unknown, or a number.
     pub state: String,
@@ -314,15 +307,14 @@ pub struct Term {
 /// Another router with the same VRID.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its address.
     pub address: IpAddr,
-    /// The priority in its last advert; `None` if none was heard.
+    /// The priority in its last advert; `None` if none was received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Its interval in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<f64>,
-    /// Seconds since its last advert; `None` if none was heard.
+    /// Seconds since its last advert; `None` if none was received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_ago: Option<f64>,
     /// Whether the configuration names it as a unicast peer.
@@ -335,19 +327,18 @@ pub struct Peer {
 pub struct Announcement {
     /// Its name in the configuration.
     pub name: String,
-    /// What it is.
     pub state: Reach,
     /// When the state last changed.
     pub since: Timestamp,
-    /// The reason, in one sentence.
+    /// The reason for the last change, in one sentence.
     pub cause: String,
-    /// What fails now.
+    /// The current failures.
     pub faults: Vec<String>,
-    /// What nothing is known of yet.
+    /// The tracked objects whose state is still unknown.
     pub waiting_for: Vec<String>,
     /// Whether it stays withdrawn until an operator allows it again.
     pub withdrawn_by_operator: bool,
-    /// Why no router hears of it, if so.
+    /// Why the announcement reaches no router, if that is the case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unheard: Option<String>,
     /// Its addresses; `set`: the routing daemon finds them.
@@ -357,7 +348,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Whether the routers are told to send clients to this node.
+    /// Whether the announcement reaches the routers.
     pub fn is_heard(&self) -> bool {
         self.state == Reach::Announced && self.unheard.is_none()
     }
@@ -372,17 +363,15 @@ impl Announcement {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Reach {
-    /// They do not.
     #[default]
     Withdrawn,
-    /// They do.
     Announced,
-    /// No longer: this node serves what is on its way.
+    /// No longer announced, but this node still serves the remaining traffic.
     Draining,
 }
 
 impl Reach {
-    /// `ANNOUNCED`
+    /// The name for display: `ANNOUNCED`.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Withdrawn => "WITHDRAWN",
@@ -408,7 +397,7 @@ pub struct Item {
 }
 
 impl Item {
-    /// An address as people say it: without prefix length, interface and labels.
+    /// The bare address, without prefix length, interface and labels.
     pub fn address(&self) -> &str {
         self.text.split(['/', ' ']).next().unwrap_or_default()
     }
@@ -417,15 +406,11 @@ impl Item {
 /// A sync group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name.
     pub name: String,
-    /// Its state.
     pub state: State,
     /// Its members' names.
     pub members: Vec<String>,
-    /// Members in FAULT.
     pub members_fault: u32,
-    /// Members in INIT.
     pub members_init: u32,
     /// Objects tracked by the group.
     pub terms: Vec<Term>,
@@ -438,7 +423,6 @@ pub struct Group {
 pub struct Tracker {
     /// `script`, `file`, `process`, `interface`, `bfd`.
     pub kind: String,
-    /// Its name.
     pub name: String,
     /// Up, down, unknown, or a number.
     pub state: String,
@@ -471,7 +455,7 @@ impl Tracker {
         }
     }
 
-    /// What it is, in a sentence: of a proxy the part that is tracked (`backend shop`).
+    /// The noun for it in messages. For a proxy, that is the tracked part (`backend` for `backend shop`).
     #[must_use]
     pub fn noun(&self) -> &str {
         match self.name.split_once(' ') {
@@ -489,20 +473,20 @@ pub struct Session {
     pub name: Option<String>,
     /// The neighbour's address.
     pub neighbor: IpAddr,
-    /// Its interface, if it keeps to one.
+    /// Its interface, if it is bound to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
     /// `AdminDown`, `Down`, `Init` or `Up`.
     pub state: String,
     /// When the state last changed.
     pub since: Timestamp,
-    /// Why it went down last.
+    /// Why it last went down.
     pub diagnostic: String,
-    /// Seconds between two of our packets, as negotiated; none are sent without it.
+    /// The negotiated transmit interval in seconds; `None`: no packets are sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<f64>,
-    /// After so many seconds without a packet the session goes down; unknown while the neighbour is
-    /// not heard.
+    /// The session goes down after this many seconds without a packet; `None` while no packets arrive from the
+    /// neighbour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detection_time: Option<f64>,
     /// Packets sent.
@@ -513,10 +497,8 @@ pub struct Session {
     pub failures: u64,
 }
 
-/// An interface.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
     /// The kernel's index; `None` while it does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]

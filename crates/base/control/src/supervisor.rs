@@ -39,7 +39,7 @@ pub struct Launch {
     pub generation: u64,
     /// Number of restarts after a crash.
     pub restarts: u32,
-    /// The saved state is that of another version of the program, which this one replaces.
+    /// The saved state comes from another version of the program, which this one replaces.
     #[serde(default)]
     pub continues: bool,
     /// How the previous process of this role ended, if it crashed.
@@ -69,7 +69,7 @@ pub enum Address {
     Tcp(SocketAddr),
     /// A unix socket, by its path.
     Unix(PathBuf),
-    /// No socket: an interface that exists as long as supervisor or role hold it, by its name.
+    /// Not a socket: an interface, by its name, that exists as long as the supervisor or the role holds it.
     Interface(String),
 }
 
@@ -86,7 +86,6 @@ impl fmt::Display for Address {
 /// The unplanned end of a process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Death {
-    /// When.
     pub at: Timestamp,
     /// Its exit status or signal, in words.
     pub how: String,
@@ -156,7 +155,7 @@ pub enum Dump {
 /// Why a daemon stops or reloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reason {
-    /// Who asked for it.
+    /// The user who requested it.
     #[serde(default)]
     pub by: Option<String>,
     /// The changed lines of the configuration, without secrets; not all if there are many.
@@ -179,84 +178,73 @@ pub enum ToRole {
         /// Its generation: 1 at the start, incremented by each accepted reload.
         generation: u64,
     },
-    /// Who asked for the stop or reload that follows, for the journal.
+    /// The author and the changes of the following stop or reload, for the journal.
     Because(Reason),
     /// Hand over, remove everything from the kernel and exit with status 0.
     Stop,
-    /// Terminate the check scripts that run, start none for a moment, and mail what waits. The answer is [`FromRole::ChecksEnded`].
+    /// Terminate the running check scripts, briefly start no new ones, and send the queued e-mails. The response is
+    /// [`FromRole::ChecksEnded`].
     EndChecks,
-    /// A process of another program takes this one's place in a moment, as after a crash.
+    /// A process of another program version is about to replace this one, and resumes as after a crash.
     Replaced,
     /// Write a dump file.
-    Dump {
-        /// Which one.
-        what: Dump,
-    },
+    Dump { what: Dump },
     /// A reload was refused: inform clients and the log. The current configuration stays.
     ReloadRefused {
-        /// Why, in one sentence.
+        /// The reason, in one sentence.
         reason: String,
     },
-    /// Serve the client whose connection the message carries, in the language of [`crate::api`].
+    /// Serve the client whose connection the message carries, with the protocol of [`crate::api`].
     Client,
     /// Log with this level of detail: the number of `-D` options.
-    Detail {
-        /// The level.
-        detail: u8,
-    },
-    /// Take another process name.
-    Name {
-        /// The name.
-        name: String,
-    },
-    /// A BFD session of the failover role has this state. Told at the start too, for each session.
+    Detail { detail: u8 },
+    /// Change the process name.
+    Name { name: String },
+    /// The state of a BFD session of the failover role. It is also sent at the start, for each session.
     Session {
         /// Name of its `bfd_instance`.
         name: String,
         /// Whether it is up.
         up: bool,
     },
-    /// The answer to [`FromRole::Ask`]. The message carries a connection to a role, or
-    /// else a sealed memfd with JSON; nothing if there is none.
+    /// The response to [`FromRole::Ask`]. The message carries a connection to a role or a sealed memfd with JSON; no
+    /// descriptor if there is no result.
     Answer {
-        /// The question's number.
+        /// The id of the request.
         id: u64,
     },
 }
 
-/// What a role without rights of its own asks the supervisor, as the console does.
+/// A request from an unprivileged role, such as the console, to the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "ask")]
 pub enum SupervisorRequest {
-    /// A connection to a role; none if it does not run. `proxy`: to a process that reads the journals, which
-    /// is the only one that knows what happened to proxies.
-    Role {
-        /// Its name.
-        name: String,
-    },
-    /// A connection to a proxy of this machine ([`crate::proxy`]); none if there are fewer.
+    /// A connection to a role; none if it does not run. `proxy` connects to the journal reader, which is the only
+    /// source of the proxies' events.
+    Role { name: String },
+    /// A connection to a proxy of this machine ([`crate::proxy`]); none if there is no proxy with this number.
     Proxy {
         /// Its number from 0.
         number: usize,
     },
-    /// A connection to a process that changes the store of server overrides (`group::service`).
+    /// A connection to a process that changes the store of server overrides (`overrides::service`).
     OverrideStore,
-    /// A connection to the SNMP master agent's unix socket (`snmp_socket`); none if nobody listens there.
+    /// A connection to the SNMP master agent's unix socket (`snmp_socket`); none if no agent listens there.
     SnmpMaster,
     /// A connection to a process that compares the loaded files with the disk ([`crate::drift::CompareFiles`]).
     Files,
     /// The state of daemon and roles ([`crate::daemon::Daemon`]).
     Daemon,
-    /// The text of the configuration in force ([`crate::daemon::Configuration`]).
+    /// The text of the active configuration ([`crate::daemon::Configuration`]).
     Configuration,
     /// Reload ([`crate::daemon::Verdict`]).
     Reload {
         /// Only show what would happen.
         dry_run: bool,
-        /// Who asks.
+        /// The user who requests it.
         by: String,
     },
-    /// Become the installed program, and keep everything ([`crate::daemon::Upgrade`]).
+    /// Execute the installed program, and keep all state ([`crate::daemon::Upgrade`]).
     Upgrade,
     /// Set the level of detail in the log ([`crate::daemon::Daemon`]).
     Detail {
@@ -269,26 +257,22 @@ pub enum SupervisorRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "told")]
 pub enum FromRole {
-    /// The role is ready.
     Ready,
-    /// The refusal of a reload is in its log and journal.
+    /// The role has written the refusal of a reload to its log and journal.
     RefusalNoted,
-    /// The configuration of that generation is in force.
+    /// The configuration of this generation is active.
     Reloaded {
-        /// Its number.
         generation: u64,
     },
-    /// The configuration could not be applied; the previous one stays in force. If the role is
-    /// restarted it uses the new one.
+    /// The configuration could not be applied, and the previous one stays active. If the role is restarted, it uses the
+    /// new one.
     ReloadFailed {
-        /// Its number.
         generation: u64,
-        /// Why, in one sentence.
+        /// The reason, in one sentence.
         reason: String,
     },
     /// One line for the service manager (`sd_notify` STATUS).
     Status {
-        /// The line.
         text: String,
     },
     /// A BFD session has this state, for the other roles ([`ToRole::Session`]).
@@ -303,22 +287,21 @@ pub enum FromRole {
         /// The additional time.
         by: Duration,
     },
-    /// It stops, and its addresses are gone: only its last scripts and FIFO lines are left.
+    /// The role is stopping and has removed its addresses: only its last scripts and FIFO lines remain.
     Withdrawn,
     /// It has opened a notify FIFO, which may be a new one.
     FifoOpened,
     /// No check script runs any more, after [`ToRole::EndChecks`].
     ChecksEnded,
-    /// A question; the answer is [`ToRole::Answer`].
+    /// A request; the response is [`ToRole::Answer`].
     Ask {
-        /// A number for the answer.
+        /// Identifies the response.
         id: u64,
-        /// What it wants.
         question: SupervisorRequest,
     },
     /// The role cannot work with this configuration on this machine. A restart may help only if it has worked before.
     Fatal {
-        /// Why, in one sentence.
+        /// The reason, in one sentence.
         reason: String,
     },
 }

@@ -1,20 +1,20 @@
 //! Explains the termination state in a proxy's log line: the cause, the phase and, for HTTP, the persistence cookie in
 //! request and response.
 
-/// What the letters say.
+/// The explanation of a termination state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Termination {
     /// What happened, in one sentence.
     pub summary: &'static str,
-    /// Whose side it was.
+    /// The side that ended the session.
     pub side: &'static str,
-    /// In which phase.
+    /// The phase in which it ended.
     pub when: &'static str,
-    /// The time-out or limit that struck; may be empty.
+    /// The timeout or limit that was reached; may be empty.
     pub limit: &'static str,
     /// What to check next; may be empty.
     pub next: &'static str,
-    /// What the cookie did, if the letters tell.
+    /// What happened to the persistence cookie, if the state includes that.
     pub cookie: Option<String>,
 }
 
@@ -222,7 +222,7 @@ const PAIRS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// The third letter: the client's cookie.
-const SENT: &[(u8, &str)] = &[
+const REQUEST_COOKIES: &[(u8, &str)] = &[
     (b'N', "the client sent no cookie"),
     (b'I', "the client's cookie names an unknown server"),
     (b'D', "the client's cookie names a server that was down"),
@@ -233,7 +233,7 @@ const SENT: &[(u8, &str)] = &[
 ];
 
 /// The fourth letter: the cookie in the response.
-const GIVEN: &[(u8, &str)] = &[
+const RESPONSE_COOKIES: &[(u8, &str)] = &[
     (b'N', "no cookie was set"),
     (b'I', "the proxy inserted a cookie"),
     (b'U', "the proxy updated the cookie's date"),
@@ -246,7 +246,7 @@ fn meaning(table: &[(u8, &'static str)], letter: u8) -> Option<&'static str> {
     table.iter().find(|(known, _)| *known == letter).map(|(_, text)| *text)
 }
 
-/// What the first two letters mean, in short.
+/// A short description of the first two letters.
 pub fn meaning_of(text: &str) -> Option<&'static str> {
     let pair = PAIRS.iter().find(|(pair, ..)| text.starts_with(pair)).map(|(_, what, ..)| *what);
     let cause = || CAUSES.iter().find(|(known, ..)| text.as_bytes().first() == Some(known));
@@ -259,7 +259,7 @@ pub const NO_SERVER: &str = "the backend had no available server";
 /// What `SC` means if no backend was selected.
 pub const NO_BACKEND: &str = "the frontend selected no backend";
 
-/// Like [`meaning_of`], for a request of which it is known how far it was routed.
+/// Like [`meaning_of`], for a request whose routing is known.
 pub fn meaning_for(text: &str, has_backend: bool, has_server: bool) -> Option<&'static str> {
     match text.starts_with("SC") && !has_server {
         true => Some(if has_backend { NO_SERVER } else { NO_BACKEND }),
@@ -276,8 +276,8 @@ pub fn explain(text: &str) -> Option<Termination> {
     let cookie = match cookie {
         [] | b"--" => None,
         [sent, given] => {
-            let sent = if *sent == b'-' { Some("") } else { meaning(SENT, *sent) }?;
-            let given = if *given == b'-' { Some("") } else { meaning(GIVEN, *given) }?;
+            let sent = if *sent == b'-' { Some("") } else { meaning(REQUEST_COOKIES, *sent) }?;
+            let given = if *given == b'-' { Some("") } else { meaning(RESPONSE_COOKIES, *given) }?;
             let parts = [sent, given].into_iter().filter(|part| !part.is_empty());
             Some(parts.collect::<Vec<_>>().join("; "))
         }
@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_say_what_happened_whose_it_was_and_which_limit_struck() {
+    fn explanation_has_summary_side_limit_and_cookie() {
         let ended = explain("sC--").unwrap();
         assert_eq!(ended.summary, "the connection to the server timed out");
         assert_eq!((ended.side, ended.limit), ("server", "timeout connect"));
@@ -305,7 +305,7 @@ mod tests {
             (ended.summary, ended.cookie.as_deref()),
             ("the session completed normally", Some(cookie))
         );
-        // A pair that is not in the table is made of its letters.
+        // A pair that is not in the table is explained letter by letter.
         assert_eq!(explain("KD").unwrap().side, "operator");
         for wrong in ["", "s", "VI_1", "sX--", "sCx-", "sC-", "ß--"] {
             assert_eq!(explain(wrong), None, "{wrong}");
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pair_consists_of_letters_that_are_known() {
+    fn every_pair_consists_of_known_letters() {
         assert!(PAIRS.iter().all(|(pair, ..)| explain(pair).is_some()));
     }
 }

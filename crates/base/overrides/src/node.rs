@@ -18,26 +18,25 @@ use crate::store::{Contents, Error, Store};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Change {
-    /// None: only reads the store, and writes expiries to the journal.
+    /// No change: only reads the store, and writes expiries to the journal.
     Read,
-    /// None, but the proxies get the list again.
+    /// No change, but sends the list to the proxies again.
     Refresh,
     /// The records of a command that was given on this node ([`crate::plan::Plan::records`]).
     Issue(Vec<Override>),
-    /// What another node has sent.
+    /// The records that another node has sent.
     Merge(Shared),
 }
 
-/// The node after a change.
+/// The node's state after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// Its `router_id`, or the host name.
     pub name: String,
-    /// Its records.
     pub set: Set,
     /// The stamp of the command, unless it is local.
     pub issued: Option<Stamp>,
-    /// Whether commands apply to the proxies of this machine. They do not if these follow another running daemon.
+    /// Whether commands apply to the proxies of this machine. They do not if the proxies follow another running daemon.
     pub has_proxies: bool,
     /// Why a proxy does not have the list.
     pub undelivered: Option<Missed>,
@@ -53,7 +52,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node with this store and name.
     pub fn new(store: Store, name: String) -> Self {
         Self { store, name, journal: None }
     }
@@ -61,7 +59,7 @@ impl Node {
     /// Stores a change, sends the list to the proxies, and writes the journal.
     ///
     /// # Errors
-    /// It cannot be stored. Nothing has changed then.
+    /// The change cannot be stored. Nothing has changed then.
     pub fn change(&mut self, change: &Change) -> Result<State, Error> {
         if *change == Change::Read {
             let Contents { set, reported, .. } = self.store.contents()?;
@@ -138,20 +136,21 @@ impl Node {
             Change::Issue(records) => records.iter().any(is_for_proxies),
             Change::Merge(shared) => shared.records().any(is_for_proxies),
         } || set.records().any(is_for_proxies);
-        let is_left = |it: &Store| takes_over && it.path() != self.store.path() && !it.has_daemon();
-        let list = Store::of_proxies().ok().filter(is_left).and_then(|it| it.list().ok());
+        let is_orphaned =
+            |it: &Store| takes_over && it.path() != self.store.path() && !it.has_daemon();
+        let list = Store::of_proxies().ok().filter(is_orphaned).and_then(|it| it.list().ok());
         let records = list.into_iter().flatten().filter(is_for_proxies);
         records.map(|it| Override { local: true, ..it }).collect()
     }
 
     fn deliver(&self, set: &Set, now: Timestamp) -> Result<(), Missed> {
-        // Commands for IPVS alone neither take the proxies from another daemon nor depend on them.
+        // Commands that only affect IPVS neither take the proxies over from another daemon nor depend on them.
         if !set.records().any(is_for_proxies) {
             return Ok(());
         }
-        let unstored = |error: Error| Missed::new(Reason::CannotStore, error.to_string());
-        if Store::of_proxies().map_err(unstored)?.path() != self.store.path() {
-            self.store.claim_proxies().map_err(unstored)?;
+        let cannot_store = |error: Error| Missed::new(Reason::CannotStore, error.to_string());
+        if Store::of_proxies().map_err(cannot_store)?.path() != self.store.path() {
+            self.store.claim_proxies().map_err(cannot_store)?;
         }
         let overrides = set.list(now).into_iter().filter(is_for_proxies).collect();
         let replies = proxies::ask(&ProxyRequest::Overrides { overrides });

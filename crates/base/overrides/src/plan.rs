@@ -1,4 +1,4 @@
-//! Turns a command into records, or refuses it. The daemon and the command line both decide here.
+//! Turns a command into records, or refuses it. The daemon and the command line both use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ const MAX_PROXY_WEIGHT: u32 = 256;
 /// Maximum of `for_ms` and `deadline_ms`: 365 days.
 const MAX_MILLIS: u64 = 365 * 24 * 3600 * 1000;
 /// Maximum number of names in a message.
-const LISTED: usize = 4;
+const MAX_LISTED: usize = 4;
 
 /// Why a command is refused. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,9 +23,8 @@ pub enum Refusal {
     #[error("{0}")]
     Invalid(String),
     /// No node has such a server.
-    #[error("there is no server {target}{}; `standfast server list` shows all servers", unknown_to(.silent))]
+    #[error("there is no server {target}{}; `standfast server list` shows all servers", unchecked_nodes(.silent))]
     Unknown {
-        /// What was named.
         target: Target,
         /// The nodes that did not list their servers, and why.
         silent: Vec<String>,
@@ -36,16 +35,15 @@ pub enum Refusal {
          (`force` in the API) to take it out anyway"
     )]
     LastServer {
-        /// What was named.
         target: Target,
         /// The backend or virtual server.
         backend: String,
-        /// The first node on which this is so.
+        /// The first node on which it is the last usable server.
         node: String,
     },
 }
 
-fn unknown_to(silent: &[String]) -> String {
+fn unchecked_nodes(silent: &[String]) -> String {
     silent.iter().map(|it| format!(" (not checked on {it})")).collect()
 }
 
@@ -69,9 +67,6 @@ pub struct Plan {
 
 impl Intent {
     /// Checks the fields of a command.
-    ///
-    /// # Errors
-    /// [`Refusal::Invalid`].
     pub fn new(verb: Verb, command: &Command) -> Result<Self, Refusal> {
         let invalid = |text: &str| Err(Refusal::Invalid(text.to_owned()));
         let Some(target) = command.target().map_err(Refusal::Invalid)? else {
@@ -99,11 +94,8 @@ impl Intent {
         Ok(Self { target, verb, command: command.clone() })
     }
 
-    /// Decides what to record. `nodes`: the servers that [`Self::target`] matches on each node that the command is
-    /// for, this node first. `by`: who gives it.
-    ///
-    /// # Errors
-    /// The command is refused.
+    /// Decides what to record. `nodes`: the servers that [`Self::target`] matches on each affected node, this node
+    /// first. `by`: the user who sent the command.
     pub fn plan(
         &self,
         nodes: &[NodeServers],
@@ -151,7 +143,7 @@ impl Intent {
         let is_one_real_server =
             matches!(&record.target, Target::RealServer { real_server, .. } if real_server != ALL);
         let is_out = |server: &&ServerState| server.overrides.state.is_some();
-        let mut message = format!("{}: {}", self.words(), names(&servers, &record.target));
+        let mut message = format!("{}: {}", self.action_text(), names(&servers, &record.target));
         if weight.is_some() && is_one_real_server && servers.iter().any(is_out) {
             // In IPVS, a weight for one real server also ends its drain.
             records.push(Override { action: Action::Enable, until: None, ..record.clone() });
@@ -193,7 +185,7 @@ impl Intent {
         Ok(())
     }
 
-    fn words(&self) -> String {
+    fn action_text(&self) -> String {
         match (self.verb, self.command.weight) {
             (Verb::Weight, Some(weight)) => format!("weight {weight}"),
             (Verb::Weight, None) => "the configured weight".to_owned(),
@@ -242,14 +234,14 @@ fn ended_by_name(undo: &Override, servers: &[&ServerState]) -> Vec<Override> {
 
 /// Undoes the records that `undo` names, for servers that no node has.
 fn ended_without_server(undo: &Override, set: &Set) -> Vec<Override> {
-    let means = |given: &str, stored: &str| {
+    let matches = |given: &str, stored: &str| {
         given == ALL || given == stored || ServerPattern::of(given).means_name(stored)
     };
     let is_named = |stored: &Override| match (&undo.target, &stored.target) {
         (
             Target::RealServer { virtual_server, real_server },
             Target::RealServer { virtual_server: stored_virtual, real_server: stored_real },
-        ) => means(virtual_server, stored_virtual) && means(real_server, stored_real),
+        ) => matches(virtual_server, stored_virtual) && matches(real_server, stored_real),
         _ => replaces(undo, stored),
     };
     let named = set.records().filter(|it| is_undo(undo) && !is_undo(it) && is_named(it));
@@ -260,7 +252,7 @@ fn ended_without_server(undo: &Override, set: &Set) -> Vec<Override> {
 /// The first names of the servers, and the number of the others.
 fn names(servers: &[&ServerState], target: &Target) -> String {
     let all: BTreeSet<&Target> = servers.iter().map(|server| &server.name).collect();
-    let shown = if all.len() > LISTED + 1 { LISTED } else { all.len() };
+    let shown = if all.len() > MAX_LISTED + 1 { MAX_LISTED } else { all.len() };
     let list = all.iter().take(shown).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match all.len() - shown {
         _ if all.is_empty() => format!("{target} (not in the configuration)"),

@@ -18,10 +18,10 @@ use crate::store::{Error, Store};
 
 /// Time for a proxy to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a proxy that starts waits for the daemon.
+/// How long a starting proxy waits for the daemon.
 pub const DAEMON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The overrides with which a proxy starts: those of the daemon, or without one those in the store.
+/// The overrides with which a proxy starts: those of the daemon or, without a daemon, those in the store.
 pub fn initial() -> Result<Vec<Override>, Error> {
     let daemons = Service::Overrides.find(Path::new(DIRECTORY)).unwrap_or_default();
     if let Some(list) = daemons.first().and_then(|it| receive_initial(it).ok()) {

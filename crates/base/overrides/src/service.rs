@@ -19,9 +19,6 @@ impl ApiRequest for Change {}
 pub type Response = Result<State, Failure>;
 
 /// Parses one line of the service.
-///
-/// # Errors
-/// The line is no response.
 pub fn parse(line: &[u8]) -> serde_json::Result<Response> {
     serde_json::from_slice(line)
 }

@@ -27,7 +27,7 @@ pub const LIMIT: usize = 2000;
 /// has not arrived yet.
 pub const INERT: usize = 100;
 /// Maximum number of writers that are remembered without a record of theirs. A node is a new writer after each boot.
-const WRITERS: usize = 1000;
+const MAX_WRITERS: usize = 1000;
 
 /// The position of a record in the order of all records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ struct Local {
 /// The latest counter of each writer that a node has seen.
 type Seen = BTreeMap<String, u64>;
 
-/// What one node sends to another.
+/// The state that one node sends to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shared {
     /// The sender's clock. The receiver uses only the differences between this and the times in the records.
@@ -64,13 +64,12 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Its records.
     pub fn records(&self) -> impl Iterator<Item = &Override> {
         self.records.iter().map(|it| &it.record)
     }
 }
 
-/// A command would exceed [`LIMIT`].
+/// The error for a command that would exceed [`LIMIT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the limit of {LIMIT} overrides is reached: end some with `standfast server enable`, or name many servers by \
@@ -92,7 +91,7 @@ impl Set {
     /// Adds the records of a command, and returns the stamp of the last shared one.
     ///
     /// # Errors
-    /// There would be too many. Nothing has changed then.
+    /// The limit would be exceeded. Nothing has changed then.
     pub fn issue(
         &mut self,
         writer: &str,
@@ -110,7 +109,7 @@ impl Set {
             let stamp = Stamp { counter, node: writer.to_owned() };
             next.seen.insert(stamp.node.clone(), stamp.counter);
             let new = Stamped { stamp, record };
-            next.give_way(&new);
+            next.override_local(&new);
             last = Some(new.stamp.clone());
             next.shared.push(new);
         }
@@ -148,12 +147,12 @@ impl Set {
         self.shared.dedup_by(|a, b| a.stamp == b.stamp);
         retain_latest(&mut self.shared, |it| &it.record);
         new.retain(|it| self.has(&it.stamp));
-        new.iter().for_each(|it| self.give_way(it));
+        new.iter().for_each(|it| self.override_local(it));
         self.compact(now);
         new.into_iter().map(|it| it.record).collect()
     }
 
-    /// Equal on two nodes that have nothing to send to each other.
+    /// A hash that is equal on two nodes that are in sync.
     pub fn fingerprint(&self) -> String {
         let seen = self.seen.iter().map(|(writer, counter)| format!("{writer}={counter} "));
         let stamps =
@@ -172,7 +171,7 @@ impl Set {
         records.map(describe).collect()
     }
 
-    /// All records, also those without an effect.
+    /// All records, including those without an effect.
     pub fn records(&self) -> impl Iterator<Item = &Override> {
         self.shared.iter().map(|it| &it.record).chain(self.local.iter().map(|it| &it.record))
     }
@@ -180,10 +179,10 @@ impl Set {
     /// The record that has replaced the one with this stamp, unless it does the same.
     pub fn superseding(&self, stamp: &Stamp, record: &Override) -> Option<&Override> {
         let later = self.shared.iter().rev().take_while(|it| it.stamp > *stamp);
-        let mut rivals = later.map(|it| &it.record).filter(|it| {
+        let mut replacements = later.map(|it| &it.record).filter(|it| {
             replaces(it, record) || (record.action == Action::Enable && it.target == record.target)
         });
-        rivals.next().filter(|it| describe(it) != describe(record))
+        replacements.next().filter(|it| describe(it) != describe(record))
     }
 
     /// Moves all times, because the clock was set from `old` to `new`.
@@ -197,7 +196,7 @@ impl Set {
     }
 
     /// Lets a shared record override the local ones for its target.
-    fn give_way(&mut self, new: &Stamped) {
+    fn override_local(&mut self, new: &Stamped) {
         self.local.retain(|it| !replaces(&new.record, &it.record));
         for local in self.local.iter_mut().filter(|it| it.record.target == new.record.target) {
             local.after = local.after.min(new.stamp.counter.saturating_sub(1));
@@ -208,7 +207,7 @@ impl Set {
     fn compact(&mut self, now: Timestamp) {
         retain_latest(&mut self.shared, |it| &it.record);
         retain_latest(&mut self.local, |it| &it.record);
-        // Other nodes take over what is dropped here, so local records must not decide it.
+        // Other nodes also drop what is dropped here, so local records must not affect the choice.
         let mut earlier = Earlier::default();
         let inert = self.shared.iter().map(|it| !earlier.add(&it.record, now)).collect();
         drop_oldest(&mut self.shared, inert, INERT);
@@ -218,10 +217,10 @@ impl Set {
             self.local.iter().map(|it| !in_effect.contains(&std::ptr::from_ref(&it.record)));
         let inert = inert.collect();
         drop_oldest(&mut self.local, inert, INERT);
-        if self.seen.len() > WRITERS {
+        if self.seen.len() > MAX_WRITERS {
             let mut counters: Vec<u64> = self.seen.values().copied().collect();
             counters.sort_unstable();
-            let oldest = counters[counters.len() - WRITERS];
+            let oldest = counters[counters.len() - MAX_WRITERS];
             let active: HashSet<&String> = self.shared.iter().map(|it| &it.stamp.node).collect();
             self.seen.retain(|writer, counter| *counter >= oldest || active.contains(writer));
         }
@@ -232,7 +231,7 @@ impl Set {
         let mut all: Vec<_> =
             shared.chain(self.local.iter().map(|it| (it.after, &it.record))).collect();
         all.arrange_by_key(|(counter, record)| (*counter, record.local));
-        // A local record that expires only covers the shared one for a while.
+        // A local record that expires only hides the shared one temporarily.
         let mut later = Later::default();
         let is_visible = |record: &&Override| {
             let is_visible = !later.replaces(record);

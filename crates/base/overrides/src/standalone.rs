@@ -9,24 +9,19 @@ use crate::plan::{Intent, Refusal};
 use crate::proxies;
 use crate::store::{self, Store};
 
-/// Why nothing was done.
+/// Why a command was not run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no proxy either.
+    /// Neither a daemon nor a proxy is running.
     #[error("no Standfast daemon or proxy is running on this machine")]
     NoProxy,
-    /// The command is refused.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] store::Error),
 }
 
 /// The servers of the proxies that `target` matches, as `GET /v1/group/servers` lists them.
-///
-/// # Errors
-/// [`Error::NoProxy`].
 pub fn servers(target: Option<&Target>) -> Result<GroupServers, Error> {
     let replies = proxies::ask(&ProxyRequest::Servers { target: target.cloned() });
     if replies.is_empty() {
@@ -43,11 +38,11 @@ pub fn servers(target: Option<&Target>) -> Result<GroupServers, Error> {
     Ok(GroupServers { nodes: vec![node] })
 }
 
-/// Runs a command, as `POST /v1/servers/…` does. `by`: who gives it (`sys::users::who`). If a daemon of a group starts
-/// later, it passes the override on, unless that is local.
+/// Runs a command, as `POST /v1/servers/…` does. `by`: the user who sent it (`sys::users::who`). If a daemon of a group
+/// starts later, it shares the override, unless the override is local.
 ///
 /// # Errors
-/// Nothing has changed.
+/// The command is refused or cannot be stored. Nothing has changed then.
 pub fn run(verb: Verb, command: &Command, by: &str) -> Result<Outcome, Error> {
     let intent = Intent::new(verb, command)?;
     let nodes = servers(Some(&intent.target))?.nodes;

@@ -31,33 +31,18 @@ const CLOCK_STEP: u64 = 1_000_000;
 pub enum Error {
     /// The file cannot be read, or has a later format version.
     #[error("cannot read the overrides in {}: {error}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
+    Read { path: PathBuf, error: io::Error },
     /// The file is not a store.
     #[error(
         "{} is damaged ({error}): restore it or move it away; a node of a group then gets the \
          overrides from the others",
         path.display()
     )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        error: serde_json::Error,
-    },
+    Damaged { path: PathBuf, error: serde_json::Error },
     /// The file cannot be replaced.
     #[error("cannot store the overrides in {}: {error}", path.display())]
-    Write {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
-    /// There would be too many records.
+    Write { path: PathBuf, error: io::Error },
+    /// The limit of records would be exceeded.
     #[error(transparent)]
     Full(#[from] Full),
 }
@@ -70,12 +55,11 @@ pub struct Store {
     socket: PathBuf,
 }
 
-/// What a store holds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Contents {
     /// The id in the stamps of this node.
     pub(crate) writer: String,
-    /// The boot in which the file was written, and when that boot began by the wall clock.
+    /// The boot in which the file was written, and the wall-clock time of that boot.
     boot: String,
     booted: Timestamp,
     /// The network namespace in which it was written, which tells containers apart.
@@ -85,12 +69,12 @@ pub(crate) struct Contents {
     pub(crate) set: Set,
 }
 
-/// The right to change a store.
+/// The exclusive lock for changing a store.
 pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // A child that is being started may have the descriptor too.
+        // Unlock explicitly: a child process that is being started may share the descriptor.
         let _ = self.0.unlock();
     }
 }
@@ -113,7 +97,6 @@ impl Store {
         }))
     }
 
-    /// The file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -135,9 +118,6 @@ impl Store {
     }
 
     /// Adds records that only the balancer needs, without a journal entry.
-    ///
-    /// # Errors
-    /// They cannot be stored.
     pub fn add(&self, records: &[Override]) -> Result<(), Error> {
         let lock = self.lock()?;
         let mut contents = self.contents()?;

@@ -7,7 +7,7 @@ use sorting::Arrange as _;
 /// Selects every server.
 pub const ALL: &str = "all";
 /// Maximum number of names that an error message lists.
-const LISTED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// Which servers a notation selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl ServerPattern {
             && (protocol.is_empty() || self.protocol.as_deref().is_none_or(|p| p == protocol))
     }
 
-    /// Whether it selects the server of this name, as records have it: `[10.0.0.2]:tcp:80`,
+    /// Whether it selects the server with this name, in the notation of records: `[10.0.0.2]:tcp:80`,
     /// `[10.0.0.2]:none:80`, `FWM 3 IPv6`.
     pub fn means_name(&self, name: &str) -> bool {
         let own = || Self::of(&name.trim_end_matches(" IPv6").replace(":none:", ":"));
@@ -118,11 +118,11 @@ pub(super) fn select<'a, T>(
     what: &str,
     text: &str,
     all: &'a [T],
-    answers: impl Fn(&T, &str) -> bool,
+    matches: impl Fn(&T, &str) -> bool,
     name: impl Fn(&T) -> &str,
 ) -> Result<Vec<&'a T>, String> {
     let found: Vec<_> =
-        all.iter().filter(|item| text.trim() == ALL || answers(item, text)).collect();
+        all.iter().filter(|item| text.trim() == ALL || matches(item, text)).collect();
     if !found.is_empty() {
         return Ok(found);
     }
@@ -136,8 +136,8 @@ pub(super) fn select<'a, T>(
     let common =
         |name: &&str| plain(name).chars().zip(wanted.chars()).take_while(|(a, b)| a == b).count();
     names.arrange_by_key(|name| std::cmp::Reverse(common(name)));
-    let more = names.len().saturating_sub(LISTED);
-    names.truncate(LISTED);
+    let more = names.len().saturating_sub(MAX_LISTED);
+    names.truncate(MAX_LISTED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Err(format!("there is no {what} `{}`; available: {}{more}", text.trim(), names.join(", ")))
 }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_server_has_many_names() {
+    fn virtual_server_matches_all_notations() {
         for text in [
             "[198.51.100.1]:tcp:80",
             "198.51.100.1:80",
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_groups_and_ipv6_have_names_too() {
+    fn marks_groups_and_ipv6_addresses_match() {
         let settings = Settings { mark: Some(3), ..Settings::default() };
         let mark = VirtualServer { name: "FWM 3".into(), settings, ..VirtualServer::default() };
         assert!(
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_server_is_its_address_or_its_dns_name() {
+    fn real_server_matches_its_address_and_dns_name() {
         let all = web();
         for text in [
             "10.0.0.2:80",
@@ -227,16 +227,16 @@ mod tests {
         ] {
             assert_eq!(all.real_servers_called(text).map(|r| r.len()), Ok(1), "{text}");
         }
-        let refusal = all.real_servers_called("10.0.0.3").unwrap_err();
-        assert_eq!(refusal, "there is no real server `10.0.0.3`; available: [10.0.0.2]:tcp:80");
+        let error = all.real_servers_called("10.0.0.3").unwrap_err();
+        assert_eq!(error, "there is no real server `10.0.0.3`; available: [10.0.0.2]:tcp:80");
     }
 
     #[test]
-    fn a_refusal_lists_the_likeliest_first() {
+    fn error_lists_similar_names_first() {
         let names: Vec<String> = (1..20).map(|n| format!("[10.0.0.{n}]:tcp:80")).collect();
-        let refusal =
+        let error =
             select("real server", "10.0.0.17:8080", &names, |n, t| n == t, |n| n).unwrap_err();
-        assert!(refusal.contains("available: [10.0.0.17]:tcp:80, "), "{refusal}");
-        assert!(refusal.ends_with("and 11 more"), "{refusal}");
+        assert!(error.contains("available: [10.0.0.17]:tcp:80, "), "{error}");
+        assert!(error.ends_with("and 11 more"), "{error}");
     }
 }

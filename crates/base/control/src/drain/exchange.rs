@@ -1,4 +1,4 @@
-//! What the nodes of a group tell each other about drains.
+//! The messages about drains that the nodes of a group exchange.
 //!
 //! ```text
 //!  failover ─Fetch─► console ── POST /v1/group/forward: Message ──► console ─Deliver─► failover
@@ -6,8 +6,8 @@
 //!     └────Report───────┘
 //! ```
 //!
-//! A node sends each message to all others. It holds the node's whole state and replaces the previous one, so a lost
-//! message needs no repair.
+//! A node sends each message to all others. A message holds the node's whole state and replaces the previous one, so a
+//! lost message needs no retransmission.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What the console brings to the failover role, or fetches from it.
+/// What the console delivers to the failover role, or fetches from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Relay {
@@ -23,7 +23,7 @@ pub enum Relay {
     Fetch,
     /// A message of another node.
     Deliver(Message),
-    /// What a node has responded to this node's message.
+    /// A node's response to this node's message.
     Report {
         /// Its address in `api_node`.
         node: IpAddr,
@@ -39,7 +39,7 @@ pub enum Relay {
 pub struct Message {
     /// Identifies the sender's daemon.
     pub sender: u64,
-    /// Grows with each of its messages.
+    /// Increases with each message of the sender.
     pub sequence: u64,
     /// Its `router_id`, or its host name.
     pub name: String,
@@ -47,8 +47,8 @@ pub struct Message {
     pub invitations: Vec<IpAddr>,
     /// The addresses whose connections it wants to keep.
     pub offers: Vec<Offer>,
-    /// Its connections on those addresses, one on each line: protocol number, local end, other end. They are text so
-    /// that only the thread that needs them spends time on them.
+    /// Its connections on those addresses, one per line: protocol number, local end, remote end. They are text so that
+    /// only the thread that needs them has to parse them.
     pub flows: String,
 }
 
@@ -57,14 +57,14 @@ pub struct Message {
 pub struct Offer {
     /// The virtual IP.
     pub address: IpAddr,
-    /// Where their packets go.
+    /// The MAC address to which their packets are forwarded.
     pub mac: [u8; 6],
     /// Until the switch is complete: the TCP ports on which the node may have connections that are not listed.
     pub switching: Option<Vec<u16>>,
-    /// Until then too: the servers to which it may have connections that are not listed.
+    /// Until the switch is complete: the servers to which it may have connections that are not listed.
     #[serde(default)]
     pub servers: Vec<SocketAddr>,
-    /// Until then too: the source and the destination of the probe that must pass its firewall.
+    /// Until the switch is complete: the source and the destination of the probe that must pass its firewall.
     #[serde(default)]
     pub sample: Option<[SocketAddr; 2]>,
     /// The time until the deadline; `None`: the node is still master.
@@ -76,12 +76,12 @@ pub struct Offer {
 pub struct Acceptance {
     /// The node's `router_id`, or its host name.
     pub name: String,
-    /// Is in the probes that it has sent.
+    /// The token in the probes that the node has sent.
     pub token: u64,
     /// The offered addresses that it is master of.
     pub held: Vec<IpAddr>,
     /// The offered addresses that it does not forward, with the reasons.
     pub refused: BTreeMap<IpAddr, String>,
-    /// The addresses for which it follows the invitation.
+    /// The addresses for which it accepts the invitation.
     pub offering: Vec<IpAddr>,
 }

@@ -8,28 +8,27 @@ use super::{Connection, Link};
 use crate::Record;
 use crate::api::{Reply, Request};
 
-/// Pause before a role that does not run is looked for again.
-const AWAY: Duration = Duration::from_millis(500);
+/// The delay before reconnecting to a role that is not running.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The events of a role.
 pub struct Events {
     role: &'static str,
-    /// The number of the last one that was told.
+    /// The number of the last event that was returned.
     seen: u64,
     connection: Option<Connection>,
 }
 
 impl Events {
-    /// The stored events with numbers after `seen`, oldest first, and those to come. Without the role there
-    /// are none yet.
+    /// Returns the stored events with numbers after `seen`, oldest first, and the stream of later ones. If the role is
+    /// not running, there are no stored events.
     pub async fn of(link: &Link, role: &'static str, seen: u64) -> (Vec<Record>, Self) {
         let mut events = Self { role, seen, connection: None };
-        let stored = events.subscribe(link).await;
+        let stored = events.connect(link).await;
         (stored, events)
     }
 
-    /// The next events: at least one, however long that takes. Events are lost if this is dropped while
-    /// they come.
+    /// Waits for at least one event, without a timeout. Not cancel-safe: partly read events are lost.
     pub async fn next(&mut self, link: &Link) -> Vec<Record> {
         loop {
             let records = match &mut self.connection {
@@ -41,8 +40,8 @@ impl Events {
                     }
                 },
                 None => {
-                    sleep(AWAY).await;
-                    self.subscribe(link).await
+                    sleep(RECONNECT_DELAY).await;
+                    self.connect(link).await
                 }
             };
             if let Some(last) = records.last() {
@@ -52,8 +51,8 @@ impl Events {
         }
     }
 
-    /// Connects to the role, if it runs, and returns what it has stored.
-    async fn subscribe(&mut self, link: &Link) -> Vec<Record> {
+    /// Connects to the role, if it runs, and returns its stored events.
+    async fn connect(&mut self, link: &Link) -> Vec<Record> {
         let Ok(Some(mut role)) = link.connect(self.role).await else { return Vec::new() };
         if role.say(&Request::Events { after: self.seen }).await.is_err() {
             return Vec::new();

@@ -62,7 +62,7 @@ fn nodes_are_added_up_and_each_counts_once() {
 }
 
 #[test]
-fn a_node_without_records_is_named_with_the_reason() {
+fn node_without_records_is_reported_with_the_reason() {
     let error = |text: &str| vec![Some(ProxyReply::Error(text.into()))];
     let mut report = replied("a", error("there is no backend x"));
     report.extend([
@@ -85,7 +85,7 @@ fn a_node_without_records_is_named_with_the_reason() {
 }
 
 #[test]
-fn a_cause_says_who_produced_the_status() {
+fn description_names_the_source_of_the_status() {
     for (cause, text) in [
         (cause(Kind::ServerError, Some(500), Some(500), "--"), "500 from the server"),
         (

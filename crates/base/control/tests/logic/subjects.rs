@@ -3,7 +3,7 @@
 use standfast_control::{Record, Severity, Timestamp};
 
 #[test]
-fn servers_of_records_may_be_written_as_in_orders() {
+fn record_subjects_match_the_server_notations_of_commands() {
     let web = "[203.0.113.2]:tcp:80 of [198.51.100.1]:tcp:80";
     let marked = "[2001:db8::2]:none:0 of FWM 3 IPv6";
     for (subject, name, is_about) in [

@@ -45,7 +45,7 @@ fn an_undo_stays_while_it_may_cover_an_address() {
 }
 
 #[test]
-fn a_node_that_returns_does_not_bring_back_what_a_dropped_undo_has_ended() {
+fn returning_node_does_not_restore_a_record_after_its_undo_was_dropped() {
     let mut here = Set::default();
     issue(&mut here, "a", record(DRAIN, "app/1"));
     let mut away = here.clone();
@@ -71,7 +71,7 @@ fn durations_survive_a_clock_that_is_off_by_an_hour() {
 }
 
 #[test]
-fn a_local_record_covers_the_group_and_gives_way_to_later_records() {
+fn local_record_hides_shared_ones_until_a_later_one_arrives() {
     let (mut here, mut there) = (Set::default(), Set::default());
     issue(&mut here, "a", record(Action::Disable, "app/1"));
     issue(&mut here, "a", record(WEIGHT, "app/2"));
@@ -94,7 +94,7 @@ fn a_local_record_covers_the_group_and_gives_way_to_later_records() {
 }
 
 #[test]
-fn of_two_commands_at_once_the_loser_learns_of_the_winner() {
+fn concurrent_command_that_loses_is_reported_as_superseded() {
     let (mut here, mut there) = (Set::default(), Set::default());
     let (drain, disable) = (record(DRAIN, "app/1"), record(Action::Disable, "app/1"));
     let ours = here.issue("a", std::slice::from_ref(&drain), at(0)).unwrap().unwrap();
@@ -130,7 +130,7 @@ fn across_a_partition_the_later_command_wins() {
 }
 
 #[test]
-fn a_node_whose_clock_is_behind_still_replaces_what_it_knows() {
+fn node_with_a_slow_clock_replaces_records_that_it_has_seen() {
     let (mut here, mut there) = (Set::default(), Set::default());
     here.issue("a", &[record(DRAIN, "app/1")], at(3610)).unwrap();
     there.merge(&here.share(at(3610)), at(10));

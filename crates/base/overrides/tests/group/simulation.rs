@@ -26,7 +26,7 @@ struct Node {
 }
 
 struct Group {
-    dice: Rng,
+    rng: Rng,
     nodes: Vec<Node>,
     /// Seconds since the start.
     time: u64,
@@ -38,15 +38,15 @@ struct Group {
 
 impl Group {
     fn new(seed: u64) -> Self {
-        let mut dice = Rng::with_seed(seed);
+        let mut rng = Rng::with_seed(seed);
         let node = |n| Node {
             set: Set::default(),
             writer: format!("{n}"),
             clock: 100_000 + 3600 * (seed >> n & 3),
             side: false,
         };
-        let nodes = (0..dice.usize(2..=5)).map(node).collect();
-        Self { dice, nodes, time: 0, network: Vec::new(), commands: BTreeMap::new() }
+        let nodes = (0..rng.usize(2..=5)).map(node).collect();
+        Self { rng, nodes, time: 0, network: Vec::new(), commands: BTreeMap::new() }
     }
 
     fn now(&self, node: usize) -> Timestamp {
@@ -60,23 +60,23 @@ impl Group {
     }
 
     fn step(&mut self, loses_stores: bool, drops_undos: bool) {
-        let (n, other) = (self.dice.usize(..self.nodes.len()), self.dice.usize(..self.nodes.len()));
+        let (n, other) = (self.rng.usize(..self.nodes.len()), self.rng.usize(..self.nodes.len()));
         let now = self.now(n);
-        match self.dice.u8(..100) {
+        match self.rng.u8(..100) {
             0..25 => {
                 let weight =
-                    Action::Weight { weight: self.dice.choice([None, Some(0), Some(9)]).unwrap() };
+                    Action::Weight { weight: self.rng.choice([None, Some(0), Some(9)]).unwrap() };
                 let action =
-                    self.dice.choice([DRAIN, Action::Disable, Action::Enable, weight]).unwrap();
-                let target = SERVERS[self.dice.usize(..SERVERS.len())][self.dice.usize(..2)];
+                    self.rng.choice([DRAIN, Action::Disable, Action::Enable, weight]).unwrap();
+                let target = SERVERS[self.rng.usize(..SERVERS.len())][self.rng.usize(..2)];
                 // It has expired at the end.
-                let until = (action == DRAIN && self.dice.bool()).then(|| at(now.secs() + 20));
+                let until = (action == DRAIN && self.rng.bool()).then(|| at(now.secs() + 20));
                 self.issue(n, &[Override { at: now, until, ..record(action, target) }]);
             }
             25..55 => self.network.push((n, other, self.nodes[n].set.share(now))),
             55..85 if !self.network.is_empty() => {
-                let index = self.dice.usize(..self.network.len());
-                let (from, to, message) = if self.dice.u8(..5) == 0 {
+                let index = self.rng.usize(..self.network.len());
+                let (from, to, message) = if self.rng.u8(..5) == 0 {
                     self.network[index].clone()
                 } else {
                     self.network.swap_remove(index)
@@ -90,17 +90,17 @@ impl Group {
             90..94 => {
                 let stored = serde_json::to_vec(&self.nodes[n].set).unwrap();
                 self.nodes[n].set = serde_json::from_slice(&stored).unwrap();
-                self.nodes[n].writer = self.dice.u64(..).to_string();
+                self.nodes[n].writer = self.rng.u64(..).to_string();
             }
             94 if loses_stores => {
                 (self.nodes[n].set, self.nodes[n].writer) =
-                    (Set::default(), self.dice.u64(..).to_string());
+                    (Set::default(), self.rng.u64(..).to_string());
             }
             95 if drops_undos => {
                 let undo = |n| record(Action::Enable, &format!("203.0.113.{n}"));
                 self.issue(n, &(0..=INERT).map(undo).collect::<Vec<_>>());
             }
-            _ => self.time += self.dice.u64(..10),
+            _ => self.time += self.rng.u64(..10),
         }
     }
 
@@ -177,7 +177,7 @@ fn nodes_converge_on_the_latest_command_for_each_target() {
 fn nodes_converge_although_stores_are_lost_and_old_records_dropped() {
     for seed in 0..SEEDS {
         let mut group = run(seed, true, seed % 3 == 0);
-        // After the messages that were still on their way, the next command wins everywhere.
+        // After the delayed messages have arrived, the next command wins on all nodes.
         let last = group.nodes.len() - 1;
         for (_, to, message) in std::mem::take(&mut group.network) {
             let now = group.now(to);

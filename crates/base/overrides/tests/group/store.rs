@@ -14,7 +14,7 @@ fn store(directory: &Path) -> Store {
 }
 
 #[test]
-fn writers_at_the_same_time_lose_nothing() {
+fn concurrent_writers_lose_no_record() {
     let directory = tempfile::tempdir().unwrap();
     let store = &store(directory.path());
     assert_eq!(store.list().unwrap(), []);
@@ -28,7 +28,7 @@ fn writers_at_the_same_time_lose_nothing() {
 }
 
 #[test]
-fn a_damaged_or_later_file_is_reported_and_kept() {
+fn damaged_or_newer_file_is_reported_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(directory.path());
     store.add(&[record(DRAIN, "app/1")]).unwrap();
