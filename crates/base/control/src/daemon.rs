@@ -7,6 +7,8 @@ use crate::proxy::{ProxyConfiguration, ProxyStatus};
 use crate::snapshot::{Announcement, Group, Instance};
 use crate::{Balancing, Record, Snapshot, Timestamp};
 
+pub use crate::configuration_file::ConfigurationFile;
+
 /// The whole status in one document: `GET /v1/status`, `standfast status --json`. The failover role's state is at the
 /// top level.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -259,13 +261,6 @@ pub struct Configuration {
     /// A short digest of each masked password in `files`, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub password_digests: Vec<u32>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConfigurationFile {
-    pub path: String,
-    /// Its content when it was read; passwords are masked.
-    pub text: String,
 }
 
 /// The response to an upgrade request. The daemon sends it before it executes the installed program; [`Daemon`] then

@@ -21,6 +21,7 @@
 //! Both directions use one JSON value per line. A closed connection means that the process has exited. A watching
 //! client also polls every second, because a hung process keeps its connections open.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -31,12 +32,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::ApiRequest;
 use crate::balancing::ServerPattern;
-use crate::daemon::ConfigurationFile;
+use crate::configuration_file::ConfigurationFile;
 use crate::drift::{Digest, DigestOptions, Item, ProxyDigests};
 use crate::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
 use crate::overrides::{Effect, Override, ServerState, Target};
 use crate::overview::Weight;
-use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report};
+use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report, Source, Summary};
 use crate::requests::{Batch, Choice};
 use crate::{Timestamp, termination};
 
@@ -272,6 +273,44 @@ impl ProxyReply {
     #[inline(never)]
     pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(line)
+    }
+}
+
+impl Report {
+    /// The report of one node, from the reply of each of its proxies; `None`: a proxy did not respond.
+    pub fn of_node(
+        name: String,
+        query: &Query,
+        replies: impl IntoIterator<Item = Option<ProxyReply>>,
+        now: Timestamp,
+    ) -> Self {
+        let (mut node, mut parts, mut refusal) = (Source::default(), Vec::new(), None);
+        for reply in replies {
+            let missed = match reply {
+                Some(ProxyReply::Recent(Recorded { kept_since, summary })) => {
+                    node.kept_since = node.kept_since.max(Some(kept_since));
+                    parts.push(summary);
+                    continue;
+                }
+                Some(ProxyReply::Error(reason)) if !reason.starts_with("invalid request") => {
+                    refusal = Some(reason);
+                    continue;
+                }
+                Some(_) => "the proxy is too old to keep recent requests; upgrade it",
+                None => "the proxy does not respond; run standfast doctor",
+            };
+            node.missed = Some(missed.to_owned());
+        }
+        // One proxy may have a backend that another lacks.
+        if parts.is_empty() && node.missed.is_none() {
+            node.refused = refusal.is_some();
+            node.missed = refusal.or_else(|| Some("no Standfast proxy is running".to_owned()));
+        }
+        let mut summary = Summary::merged(parts);
+        for group in &mut summary.groups {
+            group.nodes = BTreeMap::from([(name.clone(), group.tally.count)]);
+        }
+        Self { since: query.start(), until: now, summary, nodes: vec![Source { name, ..node }] }
     }
 }
 

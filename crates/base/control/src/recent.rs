@@ -9,7 +9,6 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 
-use crate::proxy::ProxyReply;
 use crate::requests::Passed;
 use crate::{Timestamp, termination};
 
@@ -324,42 +323,6 @@ pub struct Source {
 }
 
 impl Report {
-    /// The report of one node, from the reply of each of its proxies; `None`: a proxy did not respond.
-    pub fn of_node(
-        name: String,
-        query: &Query,
-        replies: impl IntoIterator<Item = Option<ProxyReply>>,
-        now: Timestamp,
-    ) -> Self {
-        let (mut node, mut parts, mut refusal) = (Source::default(), Vec::new(), None);
-        for reply in replies {
-            let missed = match reply {
-                Some(ProxyReply::Recent(Recorded { kept_since, summary })) => {
-                    node.kept_since = node.kept_since.max(Some(kept_since));
-                    parts.push(summary);
-                    continue;
-                }
-                Some(ProxyReply::Error(reason)) if !reason.starts_with("invalid request") => {
-                    refusal = Some(reason);
-                    continue;
-                }
-                Some(_) => "the proxy is too old to keep recent requests; upgrade it",
-                None => "the proxy does not respond; run standfast doctor",
-            };
-            node.missed = Some(missed.to_owned());
-        }
-        // One proxy may have a backend that another lacks.
-        if parts.is_empty() && node.missed.is_none() {
-            node.refused = refusal.is_some();
-            node.missed = refusal.or_else(|| Some("no Standfast proxy is running".to_owned()));
-        }
-        let mut summary = Summary::merged(parts);
-        for group in &mut summary.groups {
-            group.nodes = BTreeMap::from([(name.clone(), group.tally.count)]);
-        }
-        Self { since: query.start(), until: now, summary, nodes: vec![Source { name, ..node }] }
-    }
-
     /// Adds the reports of other nodes.
     pub fn extend(&mut self, others: impl IntoIterator<Item = Self>) {
         let mut parts = vec![std::mem::take(&mut self.summary)];

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 pub use vrrp::Severity;
 
 use crate::Timestamp;
-use crate::balancing::ServerPattern;
 
 /// The kind of event that reports that another program removed an address, route or rule.
 pub const REMOVED: &str = "removed-by-others";
@@ -66,25 +65,5 @@ fn without_expected(result: &str) -> String {
         }
         (Some((before, _)), _) => format!("{before}'…"),
         _ => result.to_owned(),
-    }
-}
-
-impl Record {
-    /// Whether this record concerns the named instance, group, server or backend. The subjects `10.0.0.2:80 of
-    /// 198.51.100.1:80` and `app/web1` each concern both of their parts. Virtual and real servers may be written as in
-    /// commands.
-    pub fn is_about(&self, name: &str) -> bool {
-        let wanted = ServerPattern::of(name);
-        // `[GROUP]:0`
-        let is_of_group = |part: &str| {
-            let group = part.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
-            group.is_some_and(|(group, _)| group == name)
-        };
-        self.subject.as_deref().is_some_and(|subject| {
-            let parts = subject.split(" of ").chain(subject.split('/'));
-            subject == name
-                || parts.into_iter().any(|part| part == name)
-                || subject.split(" of ").any(|part| wanted.means_name(part) || is_of_group(part))
-        })
     }
 }

@@ -1,8 +1,10 @@
-//! Parses the notations for virtual and real servers.
+//! Parses the notations for virtual and real servers, and matches servers and records against them.
 
 use std::net::{IpAddr, SocketAddr};
 
 use sorting::Arrange as _;
+
+use crate::Record;
 
 /// Selects every server.
 pub const ALL: &str = "all";
@@ -83,6 +85,26 @@ impl ServerPattern {
         }
         let Self { address: Some(ip), port: Some(port), .. } = own() else { return false };
         self.means(SocketAddr::new(ip, port), protocol_in(name))
+    }
+}
+
+impl Record {
+    /// Whether this record concerns the named instance, group, server or backend. The subjects `10.0.0.2:80 of
+    /// 198.51.100.1:80` and `app/web1` each concern both of their parts. Virtual and real servers may be written as in
+    /// commands.
+    pub fn is_about(&self, name: &str) -> bool {
+        let wanted = ServerPattern::of(name);
+        // `[GROUP]:0`
+        let is_of_group = |part: &str| {
+            let group = part.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
+            group.is_some_and(|(group, _)| group == name)
+        };
+        self.subject.as_deref().is_some_and(|subject| {
+            let parts = subject.split(" of ").chain(subject.split('/'));
+            subject == name
+                || parts.into_iter().any(|part| part == name)
+                || subject.split(" of ").any(|part| wanted.means_name(part) || is_of_group(part))
+        })
     }
 }
 

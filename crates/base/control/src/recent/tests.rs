@@ -1,4 +1,5 @@
 use super::*;
+use crate::proxy::ProxyReply;
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp::from_micros(seconds * 1_000_000)
