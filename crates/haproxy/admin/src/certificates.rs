@@ -451,11 +451,11 @@ pub(crate) fn in_use<'a>(
     config: &'a Config,
     file: &'a Path,
 ) -> impl Iterator<Item = &'a Certificate> {
-    let is_it = move |it: &&Certificate| match &it.managed {
+    let is_match = move |it: &&Certificate| match &it.managed {
         Some(own) => own.file == file,
         None => it.file == file || config.other_paths.get(&it.file).is_some_and(|it| it == file),
     };
-    all_in_use(config).filter(is_it)
+    all_in_use(config).filter(is_match)
 }
 
 /// Every use of a certificate on a `bind` or `server` line.

@@ -237,13 +237,13 @@ async fn run_slow_start(mut generation: Arc<Generation>) {
         for proxy in &generation.proxies {
             for server in proxy.servers.iter().filter(|server| starts(server)) {
                 let mut pool = lock(&proxy.pool);
-                if let Some(place) = proxy.pool_index(&pool, server) {
+                if let Some(pool_index) = proxy.pool_index(&pool, server) {
                     let throttle = {
                         let mut health = lock(&server.health);
                         health.handle(Event::Tick, now);
                         health.throttle(now)
                     };
-                    pool.set_throttle(place, throttle);
+                    pool.set_throttle(pool_index, throttle);
                 }
                 drop(pool);
                 proxy.serve_queue();

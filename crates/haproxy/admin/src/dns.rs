@@ -138,7 +138,7 @@ impl Targets {
     ) -> Vec<ResolvedAddress> {
         let before = std::mem::take(&mut self.0);
         let is_preferred = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
-        let place = |Record { target, ips, service }: Record| {
+        let pick_address = |Record { target, ips, service }: Record| {
             let (ip, since) = match ips {
                 Ok(ips) => {
                     let old = before.get(&target).map(|(ip, _)| *ip);
@@ -155,7 +155,7 @@ impl Targets {
             self.0.insert(target, (ip, since));
             Some(ResolvedAddress { host, ip, service })
         };
-        let mut answers: Vec<_> = records.into_iter().filter_map(place).collect();
+        let mut answers: Vec<_> = records.into_iter().filter_map(pick_address).collect();
         answers.sort_by_cached_key(ResolvedAddress::sort_key);
         answers
     }
@@ -499,14 +499,14 @@ impl Group {
             Some(Resolution::Address(SocketAddr::new(answer.ip, port), weight));
         lock(&server.srv_target).clone_from(&answer.host);
         let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
-        let mut overruled = lock(&server.overridden_address);
+        let mut overridden = lock(&server.overridden_address);
         let is_still_resolved =
             |ip| address.is_some_and(|at| answer.matches_address(SocketAddr::new(ip, at.port())));
-        *overruled = overruled.filter(|ip| is_still_resolved(*ip));
-        let ip = overruled.and(*address).map_or(answer.ip, |overridden| overridden.ip());
+        *overridden = overridden.filter(|ip| is_still_resolved(*ip));
+        let ip = overridden.and(*address).map_or(answer.ip, |current| current.ip());
         let new = SocketAddr::new(ip, port);
         let old = address.replace(new);
-        drop((overruled, address));
+        drop((overridden, address));
         if old != Some(new) {
             server.idle.clear();
             self.proxy.update_ring_key(server);
@@ -514,15 +514,15 @@ impl Group {
         }
         if let Some(weight) = weight.filter(|_| !server.config.ignores_weight) {
             let mut pool = lock(&self.proxy.pool);
-            if let Some(place) = self.proxy.pool_index(&pool, server) {
+            if let Some(pool_index) = self.proxy.pool_index(&pool, server) {
                 let configured_weight = server.config.weight;
                 let was_emptied =
                     server.checks.has_zero_srv_weight.swap(weight == 0, Ordering::Relaxed);
                 // A rejected weight still clears a 0 set by a record, but not one set by an operator or an agent.
                 if pool.takes_weight(weight, configured_weight) {
-                    pool.set_weight(place, weight);
+                    pool.set_weight(pool_index, weight);
                 } else if was_emptied {
-                    pool.set_weight(place, configured_weight);
+                    pool.set_weight(pool_index, configured_weight);
                 }
             }
             drop(pool);

@@ -130,7 +130,7 @@ impl PeersThread {
             let old = before.iter().position(|(section, _)| section.plan.name == plan.name);
             let old = old.map(|index| before.swap_remove(index));
             if let Some(same) = old.as_ref().filter(|(section, _)| section.plan.is_same(&plan)) {
-                self.sections.push((Rc::clone(&same.0), old.expect("it is there").1));
+                self.sections.push((Rc::clone(&same.0), old.expect("the section exists").1));
                 continue;
             }
             let old = old.map(|(section, _)| section);

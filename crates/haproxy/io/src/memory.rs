@@ -8,7 +8,7 @@
 //! | the headroom | new clients wait in the listen queue, new streams are refused, and spare buffers are freed |
 //! | half the headroom | a connection that reads is closed, and work that must [`reserve`] memory is refused |
 //!
-//! The budget also counts as used up while the allocator lives on its reserve: see [`heap`].
+//! The budget also counts as used up while the allocator uses its reserve: see [`heap`].
 
 use std::io;
 use std::sync::atomic::AtomicIsize;
@@ -165,7 +165,7 @@ pub fn admit_input() -> io::Result<()> {
     }
 }
 
-/// The growth of the heap. While the allocator lives on its reserve, it is beyond every threshold that is set.
+/// The growth of the heap. While the allocator uses its reserve, this exceeds every threshold that is set.
 #[inline]
 fn used() -> isize {
     if heap::is_exhausted() { isize::MAX - 1 } else { heap::growth() }

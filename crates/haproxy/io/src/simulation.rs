@@ -1,6 +1,6 @@
 //! An event loop without sockets and without a clock, for tests of sessions.
 //!
-//! Tasks talk through [`Socket::pair`]. Time stands still while any task can run, and then
+//! Tasks talk through [`Socket::pair`]. Time is paused while any task can run, and then
 //! jumps to the next [`Timer`](crate::timer::Timer), so a timeout of a minute takes no time and is exact to the
 //! millisecond. The loop has no I/O or time driver: code that needs one panics.
 

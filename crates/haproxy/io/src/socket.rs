@@ -16,7 +16,6 @@ use crate::memory;
 use crate::tcp::Tcp;
 use crate::udp::{FlowState, ServerSocket, UdpFlow};
 
-/// A socket.
 #[derive(Debug)]
 pub struct Socket {
     kind: Kind,

@@ -1,4 +1,4 @@
-//! What the current thread is, and what it is doing.
+//! The worker number of the current thread, and whether it is serving a client.
 
 use std::cell::Cell;
 

@@ -67,7 +67,7 @@ impl From<Elapsed> for io::Error {
 /// Waits for a future for `time` at most, with a timer of its own.
 ///
 /// # Errors
-/// The time has passed.
+/// The timeout has expired.
 pub async fn timeout<T>(time: Duration, operation: impl Future<Output = T>) -> Result<T, Elapsed> {
     <Timer>::default().within(clock::after(time), operation).await
 }

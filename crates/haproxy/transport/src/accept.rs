@@ -20,7 +20,6 @@ use crate::transport::Transport;
 /// The runtime state of a `bind` line.
 #[derive(Debug)]
 pub struct BindState {
-    /// The line.
     pub bind: Bind,
     /// Its TLS settings, if it has `ssl`.
     pub tls: Option<Arc<tls::Acceptor>>,

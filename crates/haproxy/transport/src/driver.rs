@@ -55,8 +55,8 @@ impl Driver {
         let side = match side.transport {
             crate::transport::Transport::Quic(connection) => {
                 let client = crate::mux::http3::Client::new(*connection, &settings);
-                let nowhere = Side::new(crate::transport::Transport::disconnected());
-                return Self::with_codec(nowhere, Codec::Http3(Box::new(client)));
+                let disconnected = Side::new(crate::transport::Transport::disconnected());
+                return Self::with_codec(disconnected, Codec::Http3(Box::new(client)));
             }
             transport => Side { transport, ..side },
         };
@@ -93,7 +93,7 @@ impl Driver {
         self.side.transport.reset_on_drop();
     }
 
-    /// Takes any connection over.
+    /// Takes over a connection with any codec.
     fn with_codec(side: Side, connection: Codec) -> Self {
         let shared = Arc::new(Mutex::new(Shared::new(connection)));
         Self {

@@ -22,7 +22,7 @@ pub use self::unix::is_bound;
 use crate::sockopt::{set_congestion, tcp_socket};
 
 /// Size of the send buffer that all clients of a UDP address share. Datagrams stay in it while they wait for a slow
-/// interface or an absent neighbour: with the usual size one download there would hold up everybody else.
+/// interface or an absent neighbour: with the usual size one download there would delay all other clients.
 const SHARED_SEND_BUFFER: usize = 4 << 20;
 
 /// Listening sockets, each with the address that it was bound for.
@@ -85,7 +85,6 @@ pub struct BindError {
     pub owner: String,
     /// The address as HAProxy writes it.
     pub address: String,
-    /// The cause.
     pub error: io::Error,
 }
 
@@ -97,7 +96,7 @@ impl BindError {
     }
 }
 
-/// Tells whether a missing local address will be added later, as a virtual IP is.
+/// Whether a missing local address will be added later, as a virtual IP is.
 pub type Expected<'a> = &'a dyn Fn(IpAddr) -> bool;
 
 /// The OS error text, without Rust's `(os error 98)`.
@@ -304,9 +303,9 @@ fn is_reusable(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
 fn has_protocol_of(socket: &OwnedFd, bind: &Bind, address: SocketAddr) -> bool {
     let is_multipath =
         |socket: &Socket| socket.protocol().is_ok_and(|it| it == Some(Protocol::MPTCP));
-    let would_be = || tcp_socket(address, true).map(|new| is_multipath(&new));
+    let is_new_multipath = || tcp_socket(address, true).map(|new| is_multipath(&new));
     let is_wanted = bind.multipath.contains(&address)
-        && sys::netns::within(bind.network.namespace.as_deref(), would_be).unwrap_or(false);
+        && sys::netns::within(bind.network.namespace.as_deref(), is_new_multipath).unwrap_or(false);
     is_multipath(&SockRef::from(socket)) == is_wanted
 }
 

@@ -1,5 +1,5 @@
-//! The PROXY protocol: a header before the first byte that says who the client is. Versions 1 (text)
-//! and 2 (binary), read and written. No I/O.
+//! The PROXY protocol: a header before the first byte that identifies the client. Reads and writes versions 1 (text)
+//! and 2 (binary). No I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_in_both_versions_and_only_when_it_is_complete() {
+    fn both_versions_round_trip_and_need_the_complete_header() {
         for (from, to) in [("1.2.3.4:5", "6.7.8.9:10"), ("[2001:db8::1]:5", "[2001:db8::2]:10")] {
             let addresses = Some((from.parse().unwrap(), to.parse().unwrap()));
             for write in [write_text, write_binary] {
@@ -351,7 +351,7 @@ mod tests {
             &mut bytes,
         );
         *bytes.last_mut().unwrap() ^= 1;
-        assert_eq!(read(&bytes), Err(BAD), "a wrong sum");
+        assert_eq!(read(&bytes), Err(BAD), "a wrong checksum");
         assert_eq!(read(b"GET / HTTP/1.1\r\n"), Err(OTHER));
         for odd in [
             "PROXY TCP4 1.2.3.4",

@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn datagrams_leave_without_a_mark_of_ecn() {
+    fn datagrams_are_sent_without_an_ecn_mark() {
         let udp = SharedSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
         udp.socket.set_nonblocking(false).unwrap();
         udp.socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

@@ -83,11 +83,11 @@ impl Side {
     /// chunked.
     pub fn await_trailers(&mut self) -> bool {
         let Transport::Multiplexed(stream) = &mut self.transport else { return false };
-        let may_come = stream.await_trailers(self.input.bytes());
-        if may_come {
+        let may_have_trailers = stream.await_trailers(self.input.bytes());
+        if may_have_trailers {
             self.input.clear();
         }
-        may_come
+        may_have_trailers
     }
 
     /// Whether there is unconsumed input. It does not wait, and makes no system call if the event loop has reported

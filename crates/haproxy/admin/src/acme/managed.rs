@@ -23,7 +23,6 @@ pub(super) const ORIGIN: &str = "# ordered from ";
 #[derive(Debug, Default)]
 pub(crate) struct ManagedCertificates(Mutex<BTreeMap<PathBuf, Arc<ManagedCertificate>>>);
 
-/// One certificate.
 #[derive(Debug)]
 pub(crate) struct ManagedCertificate {
     pub(super) file: PathBuf,
@@ -67,7 +66,7 @@ pub(super) struct State {
     pub(super) unsaved: Option<String>,
     /// The certificates replaced since the last successful write. The first is the one on disk.
     replaced: Vec<Arc<[u8]>>,
-    /// A reload has brought an older certificate back into service, which the disk still has.
+    /// A reload has brought the older certificate on disk back into service.
     pub(super) is_displaced: bool,
     /// `dns-01` records that still await confirmation.
     pub(super) records: Vec<Challenge>,
@@ -86,7 +85,7 @@ pub(super) fn dates(pem: &[u8], subjects: &[Subject]) -> Option<(i64, i64)> {
     from.zip(until).filter(|_| subjects.iter().all(has))
 }
 
-/// The `directory` that we have ordered a certificate from, if that is not this one.
+/// The `directory` that a certificate was ordered from, if it differs from this one.
 fn other_origin<'a>(pem: &'a [u8], directory: &str) -> Option<&'a str> {
     let line = str::from_utf8(pem).ok()?.lines().next()?;
     line.strip_prefix(ORIGIN).filter(|origin| *origin != directory)
@@ -227,11 +226,11 @@ impl ManagedCertificates {
     /// The certificate with this name or file.
     fn find(&self, name: &str) -> Option<Arc<ManagedCertificate>> {
         let certificates = lock(&self.0);
-        let is_it = |certificate: &&Arc<ManagedCertificate>| {
+        let is_match = |certificate: &&Arc<ManagedCertificate>| {
             certificate.file.as_os_str() == name
                 || lock(&certificate.state).managed.name.as_os_str() == name
         };
-        certificates.values().find(is_it).cloned()
+        certificates.values().find(is_match).cloned()
     }
 
     /// `acme renew`
@@ -263,8 +262,8 @@ impl ManagedCertificates {
         let certificate = self.find(name).ok_or_else(not_pending)?;
         let mut state = lock(&certificate.state);
         let before = state.records.len();
-        let is_it = |it: &Challenge| it.subject.to_string().trim_start_matches("*.") == domain;
-        state.records.retain(|it| !is_it(it));
+        let is_match = |it: &Challenge| it.subject.to_string().trim_start_matches("*.") == domain;
+        state.records.retain(|it| !is_match(it));
         if state.records.len() == before {
             return Err(not_pending());
         }
@@ -372,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_brings_no_older_certificate_back_while_the_disk_is_full() {
+    fn reload_does_not_restore_an_older_certificate_while_the_disk_is_full() {
         let generation = generation_with("");
         let certificates = ManagedCertificates::default();
         let certificate = certificates.reconcile(&generation).remove(0);
@@ -430,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_still_awaited_when_another_certificate_comes() {
+    fn dns_records_stay_pending_when_the_certificate_is_replaced() {
         let generation = generation_with("challenge dns-01");
         let certificates = ManagedCertificates::default();
         let certificate = certificates.reconcile(&generation).remove(0);

@@ -88,7 +88,7 @@ pub(super) async fn run(certificate: Arc<ManagedCertificate>, renewer: Rc<Renewe
             let _ = timeout(pause, wakeup).await;
             continue;
         }
-        // An address that comes during the attempt may be too late for it.
+        // An address that is added during the attempt may be too late for it.
         gains = renewer.gains();
         renewer.renew(&certificate).await;
     }

@@ -209,15 +209,15 @@ pub(super) async fn run(running: Arc<dyn Running>) {
             }
             () = sleep_until(wake.unwrap_or(Instant::now() + DEFAULT_DELAYS.1)) => {}
         }
-        let began = Instant::now();
-        if has_updates && batch_end <= began {
+        let batch_start = Instant::now();
+        if has_updates && batch_end <= batch_start {
             all.staple(&*running);
             let generation = running.generation();
             for line in log_lines.drain(..) {
                 generation.logger().process_event(&generation.config.global, level::NOTICE, &line);
             }
             has_updates = false;
-            batch_end = Instant::now() + (began.elapsed() * BATCHING.0).min(BATCHING.1);
+            batch_end = Instant::now() + (batch_start.elapsed() * BATCHING.0).min(BATCHING.1);
         }
     }
 }
@@ -288,7 +288,7 @@ impl Stapling {
             known.entry(Arc::clone(&it.pem)).or_insert_with(|| match before.remove(&it.pem) {
                 Some(Ok(entry)) if entry.repeats => Ok(entry),
                 Some(Err(MissingInput::Responder)) => Err(MissingInput::Responder),
-                // The issuer may have come meanwhile.
+                // The issuer may have been added meanwhile.
                 old => self.new_entry(config, it).inspect_err(|missing| {
                     if *missing == MissingInput::Issuer && old.is_none() {
                         log::warn!("ocsp-update: {}: {missing}", it.path.display());

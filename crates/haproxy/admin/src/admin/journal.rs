@@ -332,7 +332,7 @@ mod tests {
             backend.check(all, Timestamp::from_micros(START.micros + at * 1_000_000))
         };
         assert_eq!(check(1000, 3), None, "some errors are normal");
-        assert_eq!(check(10_000, 30), None, "also many of very many");
+        assert_eq!(check(10_000, 30), None, "a low error rate is normal");
         assert_eq!(
             check(100, 50),
             Some(BurstChange::Started(Counts { requests: 100, errors: 50 }))
@@ -341,7 +341,7 @@ mod tests {
         for _ in 0..1000 {
             assert_eq!(check(100, 100), None, "one entry, not one for each request");
         }
-        assert_eq!(check(100, 5), None, "better is not well");
+        assert_eq!(check(100, 5), None, "fewer errors do not end the burst");
         let sum = Counts { requests: 100_200, errors: 100_055 };
         assert_eq!(check(100, 0), Some(BurstChange::Ended(started, sum)));
         assert_eq!(check(0, 0), None);

@@ -49,11 +49,9 @@ pub(crate) use self::value::Value;
 /// A locally generated response. The session adds `content-length`.
 #[derive(Debug)]
 pub(crate) struct Response {
-    /// Its status.
     pub status: u16,
     /// Its headers, with lower-case names.
     pub headers: Vec<(&'static str, String)>,
-    /// Its body.
     pub body: Body,
 }
 

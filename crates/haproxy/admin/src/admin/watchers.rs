@@ -91,12 +91,12 @@ impl Watchers {
 
     /// Records the current thread's tick. Called once a second.
     pub(crate) fn tick(&self) {
-        let (place, mut ticks) = (current_number() as usize, lock(&self.last_ticks));
+        let (thread, mut ticks) = (current_number() as usize, lock(&self.last_ticks));
         let now = Instant::now();
-        if ticks.len() <= place {
-            ticks.resize(place + 1, now);
+        if ticks.len() <= thread {
+            ticks.resize(thread + 1, now);
         }
-        ticks[place] = now;
+        ticks[thread] = now;
     }
 
     /// Whether a thread is stalled, for one-off queries. This is also true just after the whole process was paused, so
@@ -182,9 +182,9 @@ async fn accept_on_latest(
 }
 
 async fn accept(socket: StdListener, proxy: Arc<dyn Running>) -> Infallible {
-    let place = Endpoint::Unix(control::proxy::DIRECTORY.into());
+    let endpoint = Endpoint::Unix(control::proxy::DIRECTORY.into());
     let listener =
-        retry_until_listening(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
+        retry_until_listening(&endpoint, move || UnixListener::from_std(socket.try_clone()?)).await;
     loop {
         reserve::fill();
         let accepted = match listener.accept().await {

@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_varies_by_its_percents() {
+    fn interval_jitter_stays_within_the_percentage() {
         assert_eq!(spread(ms(1000), 0, 0.3), ms(1000));
         assert_eq!(spread(ms(1000), 50, 0.0), ms(500));
         assert_eq!(spread(ms(1000), 10, 1.0), ms(1100));

@@ -229,7 +229,7 @@ impl Run<'_> {
                     || connection.is_multiplexed();
                 let how = (&self.method[..], &limits, lenient);
                 let read = self.response.read(connection.input.bytes(), head, how, ended);
-                // Clients could not read it either. HAProxy sees no further than its buffer.
+                // Clients could not read it either. HAProxy checks only what fits in its buffer.
                 let seen = self.subject.generation.config.global.tune.buffer;
                 if read.is_err() || self.response.broken_at.is_some_and(|at| at < seen) {
                     return Err(Verdict::new(Status::L7Response));

@@ -32,7 +32,7 @@ const MIN_SPREAD: Duration = Duration::from_secs(1);
 enum TaskKey {
     /// The health check of a server, by backend and server name.
     Check(Arc<str>, Arc<str>),
-    /// The agent check of a server, likewise.
+    /// The agent check of a server, by backend and server name.
     Agent(Arc<str>, Arc<str>),
     /// A DNS resolution, by backend, name and `resolvers` section.
     Name(Arc<str>, String, String),

@@ -21,7 +21,7 @@ fn generation(server: &str) -> Arc<Generation> {
 fn until(holds: impl Fn() -> bool) {
     let started = std::time::Instant::now();
     while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(20), "it does not happen");
+        assert!(started.elapsed() < Duration::from_secs(20), "timed out waiting for the condition");
         std::thread::yield_now();
     }
 }
@@ -60,7 +60,7 @@ fn real_time_an_outage_that_another_thread_ended_is_not_recorded_as_ongoing() {
 }
 
 #[test]
-fn a_pool_learns_of_a_slow_start_that_has_ended() {
+fn end_of_slow_start_updates_the_pool() {
     let generation = generation("maxconn 100 slowstart 1s");
     let web = &generation.proxies[0];
     lock(&web.pool).set_throttle(0, 50);

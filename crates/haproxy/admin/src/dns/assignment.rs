@@ -172,9 +172,9 @@ mod tests {
         };
         let answers = ["203.0.113.1", "198.51.100.1", "198.51.100.2"].map(answer);
         let nets = ["198.51.100.0/24".parse().expect("a network")];
-        let picky = Preference { nets: &nets, ..Preference::default() };
+        let with_net = Preference { nets: &nets, ..Preference::default() };
         let now = [at("203.0.113.1"), None];
-        let assigned = assign_addresses(&now, &[picky, Preference::default()], &answers);
+        let assigned = assign_addresses(&now, &[with_net, Preference::default()], &answers);
         assert_eq!(assigned, [Some(&answers[1]), Some(&answers[0])]);
         let shares = Preference { allows_duplicate: true, ..Preference::default() };
         let assigned = assign_addresses(&[None, None, None], &[shares; 3], &answers[..1]);
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(assigned, [Some(&answers[0]); 2]);
         let assigned = assign_addresses(
             &[None, None],
-            &[Preference { allows_duplicate: true, ..picky }; 2],
+            &[Preference { allows_duplicate: true, ..with_net }; 2],
             &answers[..2],
         );
         assert_eq!(assigned, [Some(&answers[1]); 2]);

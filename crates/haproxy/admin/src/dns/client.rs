@@ -37,7 +37,7 @@ const SERVFAIL_TRIES: u32 = 3;
 /// How long to wait for the full response over TCP if the truncated UDP response is usable.
 const TCP_FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Connects when it is needed, and again when the connection has ended.
+/// A connection that is opened on demand, and reopened after it has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
 /// A client for one name server.
@@ -132,17 +132,17 @@ impl Client {
         let is_service = query.query_type() == RecordType::SRV;
         let mut edns = Edns::new();
         edns.set_max_payload(self.payload);
-        let mut question = Message::query();
-        question.metadata.recursion_desired = true;
-        question.add_query(query).set_edns(edns);
+        let mut request = Message::query();
+        request.metadata.recursion_desired = true;
+        request.add_query(query).set_edns(edns);
         if let Some(tls_client) = &self.by_tls {
-            return Box::pin(tls_client.query(&question, self.tries, self.try_timeout))
+            return Box::pin(tls_client.query(&request, self.tries, self.try_timeout))
                 .await
                 .map_err(|it| classify_io_error(&it));
         }
         let truncated = match self.by_udp {
             Some(to) => {
-                match self.query_udp(to, &question).await.map_err(|it| classify_io_error(&it))? {
+                match self.query_udp(to, &request).await.map_err(|it| classify_io_error(&it))? {
                     Some(response) if !response.truncation => return Ok(response),
                     truncated => truncated,
                 }
@@ -152,12 +152,12 @@ impl Client {
         // Firewalls often allow only UDP. As in HAProxy, the SRV records that fit are used then.
         let usable = truncated.filter(|it| is_service && !it.answers.is_empty());
         if let Some((truncated, to)) = usable.zip(self.by_udp) {
-            let over_tcp = Box::pin(self.query_all_services(to, &question));
+            let over_tcp = Box::pin(self.query_all_services(to, &request));
             let over_tcp = timeout(TCP_FALLBACK_TIMEOUT, over_tcp).await.ok().flatten();
             let has_all = |it: &Message| it.answers.len() >= truncated.answers.len();
             return Ok(over_tcp.filter(has_all).unwrap_or(truncated));
         }
-        Box::pin(self.query_tcp(question)).await.map_err(|error| match classify_error(&error) {
+        Box::pin(self.query_tcp(request)).await.map_err(|error| match classify_error(&error) {
             // Not a timeout, since UDP responded: the addresses of the other family may fit.
             ResolveError::Timeout if self.by_udp.is_some() => ResolveError::Other,
             why => why,
@@ -166,12 +166,12 @@ impl Client {
 
     /// Repeats an SRV query over a one-off connection. The library would discard a large response whose additional
     /// records are cut off or invalid.
-    async fn query_all_services(&self, to: SocketAddr, question: &Message) -> Option<Message> {
+    async fn query_all_services(&self, to: SocketAddr, request: &Message) -> Option<Message> {
         let _permit = self.permits.acquire(self.try_timeout).await;
         let source = self.by_tcp.connections.first().and_then(|it| it.bind_addr);
         let query = || async move {
             let mut connection = stream::connect(to, source).await.ok()?;
-            stream::exchange(&mut connection, question).await.ok()
+            stream::exchange(&mut connection, request).await.ok()
         };
         let second = || async move { query().await.map(Some) };
         hedged(query(), second, self.tries, self.try_timeout).await?
@@ -180,7 +180,7 @@ impl Client {
     /// Queries over a pooled connection or, if slow queries hold all of them, over a one-off connection. No connection
     /// to a UDP name server is pooled: while one is open, dnsmasq serves on it the data from when it was opened, or
     /// with `--no-daemon` serves no other client.
-    async fn query_tcp(&self, question: Message) -> Result<Message, NetError> {
+    async fn query_tcp(&self, request: Message) -> Result<Message, NetError> {
         let permit = Box::pin(self.permits.acquire(self.try_timeout)).await;
         let is_pooled = permit.is_some() && self.by_udp.is_none();
         let mut kept =
@@ -194,9 +194,9 @@ impl Client {
             Some(kept) => kept.get_or_insert_with(|| self.connection()).clone(),
             None => self.connection(),
         };
-        let first = query_over(connection, &question);
+        let first = query_over(connection, &request);
         let second = || async {
-            let result = query_over(self.connection(), &question).await;
+            let result = query_over(self.connection(), &request).await;
             matches!(result.0, Ok(_) | Err(NetError::Dns(_))).then_some(result)
         };
         let (response, connection) =
@@ -215,16 +215,16 @@ impl Client {
 
     /// Queries over UDP. NAT may have tied a reused port to a name server that is gone, so a new port is tried in
     /// parallel. That happens within the first try, because some callers wait no longer.
-    async fn query_udp(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
-        let name = question.queries[0].name();
+    async fn query_udp(&self, to: SocketAddr, request: &Message) -> io::Result<Option<Message>> {
+        let name = request.queries[0].name();
         let open = || {
             let mut ports = lock(&self.ports);
             let owner = PortOwner { name: name.clone(), is_reused: ports.has_port(name) };
             Ok((ports.open(name, to)?, owner))
         };
         let socket = match self.is_one_off {
-            true => QuerySocket::one_off(to, self.payload, question.id)?,
-            false => lock(&self.newest).join_periodic(self.payload, question.id, open)?,
+            true => QuerySocket::one_off(to, self.payload, request.id)?,
+            false => lock(&self.newest).join_periodic(self.payload, request.id, open)?,
         };
         let first = Arc::downgrade(&socket.socket);
         let second = async {
@@ -232,12 +232,12 @@ impl Client {
             let first = first.upgrade()?;
             self.forget_port(&first);
             first.owner.as_ref().filter(|owner| owner.is_reused)?;
-            let other = QuerySocket::dedicated(to, self.payload, question.id).ok()?;
-            Box::pin(self.query_from(other, question)).await.ok()
+            let other = QuerySocket::dedicated(to, self.payload, request.id).ok()?;
+            Box::pin(self.query_from(other, request)).await.ok()
         };
         tokio::select! {
             biased;
-            response = self.query_from(socket, question) => response,
+            response = self.query_from(socket, request) => response,
             Some(response) = second => Ok(response),
         }
     }
@@ -255,22 +255,22 @@ impl Client {
     async fn query_from(
         &self,
         mut socket: QuerySocket,
-        question: &Message,
+        request: &Message,
     ) -> io::Result<Option<Message>> {
         let shared = Arc::clone(&socket.socket);
         // A forger may have found the port, or a balancer may have tied it to a name server that fails or lacks the name.
         let forget_port = || self.forget_port(&shared);
-        let bytes = question.to_vec().map_err(io::Error::other)?;
+        let bytes = request.to_vec().map_err(io::Error::other)?;
         let mut last = Err(ErrorKind::TimedOut.into());
         for tried in 1..=self.tries {
             socket.send(&bytes).await?;
             let received =
-                timeout(self.try_timeout, receive(&mut socket, question, forget_port)).await;
+                timeout(self.try_timeout, receive(&mut socket, request, forget_port)).await;
             let message = received.as_ref().ok().and_then(Option::as_ref);
             let code = message.map(|it| it.response_code);
             // Most names have no IPv6 address.
             let is_empty = message.is_none_or(|it| it.answers.is_empty())
-                && question.queries[0].query_type() != RecordType::AAAA;
+                && request.queries[0].query_type() != RecordType::AAAA;
             if code != Some(ResponseCode::NoError) || is_empty {
                 forget_port();
             }
@@ -309,9 +309,9 @@ fn is_same_name(one: &Name, other: &Name) -> bool {
 
 async fn query_over(
     connection: Connection,
-    question: &Message,
+    request: &Message,
 ) -> (Result<Message, NetError>, Connection) {
-    let request = DnsRequest::new(question.clone(), DnsRequestOptions::default());
+    let request = DnsRequest::new(request.clone(), DnsRequestOptions::default());
     let response = connection.send(request).first_answer().await;
     (response.map(DnsResponse::into_message), connection)
 }
@@ -349,22 +349,18 @@ fn canonical_name<'a>(response: &'a Message, name: &'a Name) -> &'a Name {
 }
 
 /// Waits for the response to this query; `None`: it cannot be parsed. `stray` is called for any other datagram.
-async fn receive(
-    socket: &mut QuerySocket,
-    question: &Message,
-    stray: impl Fn(),
-) -> Option<Message> {
+async fn receive(socket: &mut QuerySocket, request: &Message, stray: impl Fn()) -> Option<Message> {
     loop {
         // An error means a closed port. The name server may be back for the next try.
         let Ok(datagram) = socket.recv().await else { return std::future::pending().await };
-        if !datagram.starts_with(&question.id.to_be_bytes()) {
+        if !datagram.starts_with(&request.id.to_be_bytes()) {
             stray();
             continue;
         }
         let response = probe::dns::decode(&datagram)?;
         // An error response need not repeat the question section.
         let is_bare = response.queries.is_empty() && response.answers.is_empty();
-        let asked = &question.queries[0];
+        let asked = &request.queries[0];
         let is_repeated = matches!(&response.queries[..], [it] if is_same_name(it.name(), asked.name())
             && (it.query_type(), it.query_class()) == (asked.query_type(), asked.query_class()));
         if response.message_type == MessageType::Response && (is_repeated || is_bare) {

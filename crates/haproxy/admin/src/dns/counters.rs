@@ -8,7 +8,6 @@ use proxy_io::lock::lock;
 
 use super::ResolveError;
 
-/// The counters of one name server.
 #[derive(Debug, Default)]
 pub(crate) struct NameServerCounters {
     /// Queries sent.

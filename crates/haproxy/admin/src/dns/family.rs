@@ -26,7 +26,7 @@ fn has_ipv6_route() -> bool {
     if last.is_none_or(|(at, _)| at.elapsed() >= CACHE_TIME) {
         let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
         let routed = socket.and_then(|socket| socket.connect((ROUTE_PROBE_ADDRESS, 53)));
-        // A lack of descriptors or ports says nothing of routes.
+        // A lack of descriptors or ports does not show whether there is a route.
         if !routed.as_ref().is_err_and(is_shortage) {
             *last = Some((Instant::now(), routed.is_ok()));
         }

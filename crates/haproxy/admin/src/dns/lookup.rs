@@ -25,7 +25,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Rounds start at this many instants per interval, so that queries share sockets and wake-ups.
 const SLOTS: u32 = 16;
-/// So many names share a slot before the next one is used: a larger burst may overflow a name server's socket.
+/// This many names share a slot before the next one is used: a larger burst may overflow a name server's socket.
 const NAMES_PER_SLOT: usize = 64;
 
 /// The names that are resolved periodically, by section, name and [`Lookup::needs_all`].

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn real_time_the_system_goes_first_unless_it_is_late() {
+    async fn real_time_system_resolver_is_preferred_unless_it_is_late() {
         assert_eq!(system_or_section(ready(vec![1_u8]), ready(vec![2])).await, [1]);
         assert_eq!(system_or_section(ready(Vec::new()), ready(vec![2_u8])).await, [2]);
         assert_eq!(system_or_section(pending(), ready(vec![2_u8])).await, [2]);

@@ -78,7 +78,7 @@ impl FirstRecords {
         found
     }
 
-    /// Likewise, for the names that the generation `before` does not follow.
+    /// Like [`Self::at_start`], for the names that the generation `before` does not follow.
     pub(crate) fn at_reload(config: &Config, before: &Generation) -> Self {
         let is_new = |(proxy, template, _): &Line<'_>| {
             instances::inherited(before, &proxy.name, template).is_none()

@@ -280,7 +280,7 @@ impl Section {
     fn keeps_outgoing_connection(&self, index: usize) -> bool {
         let session = self.members[index].session.get();
         self.precedes(index)
-            && matches!(session, Some((_, began, None)) if began.elapsed() < COLLISION_WINDOW)
+            && matches!(session, Some((_, started, None)) if started.elapsed() < COLLISION_WINDOW)
     }
 
     /// Whether our name sorts before this peer's.
@@ -308,9 +308,9 @@ impl Section {
                     {
                         continue;
                     }
-                    let began = Instant::now();
+                    let started = Instant::now();
                     self.serve(index, None, stream, early, Role::Peer(index)).await;
-                    if began.elapsed() > RECONNECT_DELAYS.1 {
+                    if started.elapsed() > RECONNECT_DELAYS.1 {
                         pause = RECONNECT_DELAYS.0;
                     }
                 }
@@ -402,8 +402,8 @@ impl Section {
         let caller = greeting.map(|it| it.process);
         // Both sides connected at once, or the same process reconnected. Another process, as after a reload, has its
         // own update numbers.
-        let renews = member.session.get().is_some_and(|(_, began, before)| {
-            began.elapsed() < COLLISION_WINDOW
+        let renews = member.session.get().is_some_and(|(_, started, before)| {
+            started.elapsed() < COLLISION_WINDOW
                 && (before.is_none() || caller.is_none() || before == caller)
         });
         member.session.set(Some((number, Instant::now(), caller)));

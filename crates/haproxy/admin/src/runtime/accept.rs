@@ -499,7 +499,7 @@ fn connection(
     (source, destination): Addresses,
     id: Option<Box<TransportInfo>>,
 ) -> Connection {
-    // A link-local address keeps its interface: without that the system cannot tell whose it is.
+    // A link-local address keeps its interface, without which it is ambiguous.
     let plain = |mut address: SocketAddr| {
         address.set_ip(address.ip().to_canonical());
         address

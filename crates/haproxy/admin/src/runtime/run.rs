@@ -87,7 +87,8 @@ struct Shared {
     generation: RwLock<Arc<Generation>>,
     process: Arc<Process>,
     listeners: Mutex<Listeners>,
-    /// Those of the active generation. A command changes few certificates, and shares the others with these.
+    /// The `bind` states of the active generation. A command changes few certificates, and shares the others with
+    /// these.
     bind_states: Mutex<BindStates>,
     workers: Arc<[Worker]>,
     /// Held while the configuration changes: reloads and commands come from several threads.
@@ -810,7 +811,9 @@ fn bind_states(
 ) -> Result<BindStates, String> {
     check_sections(config)?;
     let mut all = Vec::new();
-    for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
+    for (proxy_index, proxy) in
+        config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled)
+    {
         // Instances have the TLS settings of their template.
         for server in proxy.server_lines().filter(|it| it.instance().is_none()) {
             if let Some(settings) = server.tls_in_use() {
@@ -832,16 +835,16 @@ fn bind_states(
             let tls = tls.map_err(|error| {
                 format!("proxy {}: bind: {error}{}", proxy.name, location_suffix(config, bind.span))
             })?;
-            all.push((place, Arc::new(BindState { bind: bind.clone(), tls })));
+            all.push((proxy_index, Arc::new(BindState { bind: bind.clone(), tls })));
         }
     }
     Ok(all)
 }
 
 /// The file and line of the configuration, for the end of a message.
-fn location_suffix(config: &Config, place: findings::source::Span) -> String {
-    let file = config.sources.file(place.file).path().display();
-    format!(" [{file}:{}]", config.sources.location(place).line)
+fn location_suffix(config: &Config, span: findings::source::Span) -> String {
+    let file = config.sources.file(span.file).path().display();
+    format!(" [{file}:{}]", config.sources.location(span).line)
 }
 
 /// Checks the TLS settings of `tracing-collector`, and of `resolvers`, `ring`, `log-forward` and `peers` sections.

@@ -45,7 +45,7 @@ pub(crate) enum Command {
     CloseIdle,
     /// Drop this token once all events so far are handled.
     CatchUp(crate::running::Token),
-    /// Drop this, as a sign of life.
+    /// Drop this sender, to show that the thread is responsive.
     Ping(Sender<()>),
 }
 

@@ -35,12 +35,12 @@ fn proxy() -> (Proxy, u16) {
     proxy_for(server("a"), server("b"), "2s")
 }
 
-/// Likewise, with these server ports and this idle timeout.
+/// Like [`proxy`], with these server ports and this idle timeout.
 fn proxy_for(a: u16, b: u16, idle_timeout: &str) -> (Proxy, u16) {
     proxy_with(a, b, idle_timeout, "")
 }
 
-/// Likewise, with more lines in its section.
+/// Like [`proxy_for`], with more lines in its section.
 fn proxy_with(a: u16, b: u16, idle_timeout: &str, lines: &str) -> (Proxy, u16) {
     let port = testkit::reserve_port();
     let text = format!(
@@ -61,13 +61,13 @@ fn proxy_with(a: u16, b: u16, idle_timeout: &str, lines: &str) -> (Proxy, u16) {
 fn client(own: &str, port: u16) -> UdpSocket {
     let socket = UdpSocket::bind((own, 0)).expect("a port");
     socket.connect(("127.0.0.2", port)).expect("an address");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
 
 fn receive(socket: &UdpSocket) -> String {
     let mut buffer = [0; 100];
-    let length = socket.recv(&mut buffer).expect("an answer");
+    let length = socket.recv(&mut buffer).expect("a response");
     String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
@@ -77,7 +77,7 @@ fn exchange(socket: &UdpSocket, length: usize) -> (String, String) {
 }
 
 #[test]
-fn a_client_stays_with_its_server_until_it_falls_silent() {
+fn client_stays_with_its_server_until_the_idle_timeout() {
     let (proxy, port) = proxy();
     let expected = |name: &str, length: usize| (name.to_owned(), length.to_string());
     let (one, two) = (client("127.0.0.1", port), client("127.0.0.1", port));
@@ -92,7 +92,7 @@ fn a_client_stays_with_its_server_until_it_falls_silent() {
 
     let refused = client("127.0.0.9", port);
     refused.send(b"x").expect("sent");
-    refused.set_read_timeout(Some(Duration::from_millis(200))).expect("a time-out");
+    refused.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
     let nothing = refused.recv(&mut [0; 100]).expect_err("a rule refuses it");
     assert!(matches!(nothing.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{nothing}");
 
@@ -121,11 +121,11 @@ fn a_session_outlives_the_socket_that_listens() {
     }
     // The next process listens on the same address.
     let next = Socket::new(Domain::IPV4, Type::DGRAM, None).expect("a socket");
-    next.set_reuse_port(true).expect("it may be shared");
+    next.set_reuse_port(true).expect("address reuse is enabled");
     let address = std::net::SocketAddr::from(([127, 0, 0, 2], port));
     next.bind(&address.into()).expect("the address is shared");
     let next = UdpSocket::from(next);
-    next.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    next.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     assert_eq!(exchange(&old, 7), (server, "7".to_owned()));
     other.send(b"new").expect("sent");
     assert_eq!(next.recv(&mut [0; 100]).expect("a new client"), 3);
@@ -155,7 +155,7 @@ fn an_active_client_follows_a_reload_to_another_server() {
     let proxy = Proxy::start(config, options, listeners.clone()).expect("a proxy");
     let client = client("127.0.0.1", port);
     assert_eq!(exchange(&client, 1).0, "a");
-    client.set_read_timeout(Some(Duration::from_millis(100))).expect("a time-out");
+    client.set_read_timeout(Some(Duration::from_millis(100))).expect("a timeout");
     let changes = [
         (format!("server one 127.0.0.1:{b}"), b'b'),
         (format!("server one 127.0.0.1:{b} disabled\n server two 127.0.0.1:{a}"), b'a'),
@@ -164,7 +164,7 @@ fn an_active_client_follows_a_reload_to_another_server() {
         proxy.reload(load(&servers), listeners.clone(), None, Cause::Reload).expect("a reload");
         let (started, mut received) = (Instant::now(), [0]);
         while received != [name] {
-            assert!(started.elapsed() < TIMEOUT, "it stays after: {servers}");
+            assert!(started.elapsed() < TIMEOUT, "the client did not move after: {servers}");
             client.send(b"x").expect("sent");
             while received != [name] && client.recv(&mut received).is_ok() {}
         }
@@ -174,7 +174,7 @@ fn an_active_client_follows_a_reload_to_another_server() {
     proxy.reload(load(&ban), listeners.clone(), None, Cause::Reload).expect("a reload");
     let started = Instant::now();
     while proxy.generation().proxies[0].back.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(started.elapsed() < TIMEOUT, "it is still served");
+        assert!(started.elapsed() < TIMEOUT, "the banned client is still served");
         client.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -183,16 +183,16 @@ fn an_active_client_follows_a_reload_to_another_server() {
 #[test]
 fn a_client_without_responses_leaves_a_stopping_process() {
     let mute = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    mute.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    mute.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let at = mute.local_addr().expect("an address").port();
     let (proxy, port) = proxy_for(at, at, "300ms");
     let client = client("127.0.0.1", port);
     client.send(b"x").expect("sent");
-    mute.recv(&mut [0]).expect("it is passed on");
+    mute.recv(&mut [0]).expect("the datagram is forwarded");
     proxy.soft_stop();
     let started = Instant::now();
     while !proxy.is_idle() {
-        assert!(started.elapsed() < TIMEOUT, "it stays");
+        assert!(started.elapsed() < TIMEOUT, "the session does not end");
         // Sending fails once the socket is closed.
         let _ = client.send(b"x");
         std::thread::sleep(Duration::from_millis(5));
@@ -224,7 +224,7 @@ fn wait_for_sessions(proxy: &Proxy, count: u32) {
 }
 
 #[test]
-fn the_idlest_session_of_any_listener_gives_way_but_not_to_a_rejected_client() {
+fn idlest_session_of_any_listener_is_evicted_but_not_for_a_rejected_client() {
     let other_port = testkit::reserve_port();
     let lines = format!(
         " maxconn 2\n bind 0.0.0.0:{other_port}\n balance roundrobin\nglobal\n nbthread 2\n"
@@ -261,7 +261,7 @@ fn sessions_use_no_limit_of_the_process() {
     assert_eq!((process.connection_rate.read(), process.session_rate.read()), (0, 0));
 
     let mut browser = TcpStream::connect(("127.0.0.1", web)).expect("a connection");
-    browser.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    browser.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     browser.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").expect("sent");
     let mut response = [0; 12];
     browser.read_exact(&mut response).expect("a response");
@@ -304,7 +304,7 @@ fn a_reloaded_list_bans_a_client_that_add_acl_put_in_the_old_list() {
 }
 
 #[test]
-fn a_list_bans_also_behind_a_mask_and_beside_a_limit() {
+fn list_bans_a_client_when_combined_with_a_mask_or_a_limit() {
     for condition in [
         "if { src,ipmask(32) -f /banned }",
         "if { src -f /banned } || { src_conn_cnt ge 1 }",
@@ -316,14 +316,14 @@ fn a_list_bans_also_behind_a_mask_and_beside_a_limit() {
 }
 
 #[test]
-fn a_limit_behind_a_map_bans_nobody() {
+fn limit_behind_a_map_bans_no_client() {
     let rules = "tcp-request connection reject if { src -f /banned }\n \
                  tcp-request connection reject if { src,map_ip_ip(/groups),table_conn_cnt ge 1 }";
     reload_bans_one(rules, rules);
 }
 
 #[test]
-fn a_destination_that_a_later_rule_has_changed_bans_nobody() {
+fn destination_changed_by_a_later_rule_bans_no_client() {
     let rules = "tcp-request connection reject if { src -f /banned }\n \
                  tcp-request connection reject unless { dst 127.0.0.2 }\n \
                  tcp-request connection set-dst ipv4(127.0.0.3)";

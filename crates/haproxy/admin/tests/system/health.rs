@@ -50,7 +50,7 @@ fn serve(
     all: &Mutex<Vec<Vec<u8>>>,
     number: usize,
 ) {
-    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
+    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
     let listen = |stream: &mut TcpStream| {
         let mut buffer = [0; 4096];
         let length = stream.read(&mut buffer).unwrap_or(0);
@@ -80,7 +80,7 @@ struct Fixture {
 impl Fixture {
     fn start(text: &str) -> Self {
         let log = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        log.set_read_timeout(Some(Duration::from_millis(100))).expect("a time-out");
+        log.set_read_timeout(Some(Duration::from_millis(100))).expect("a timeout");
         let port = log.local_addr().expect("an address").port();
         let text = format!(
             "global\n log 127.0.0.1:{port} local2\n external-check\n insecure-fork-wanted\ndefaults\n log global\n mode http\n \
@@ -288,7 +288,7 @@ fn http_checks_match_haproxy() {
 }
 
 #[test]
-fn scripts_and_protocols_are_haproxys() {
+fn check_scripts_and_protocols_match_haproxy() {
     run(&[
         case!("connect", "mode tcp", "", false, [], "", "succeeded, reason: Layer4 check passed"),
         case!(

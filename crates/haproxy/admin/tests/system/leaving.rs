@@ -67,10 +67,11 @@ impl Site {
 
     /// Sends an action for [`LEAVING`], and returns the clients that it found.
     fn act(&self, action: AddressAction) -> (u32, Vec<Flow>) {
-        let mut socket =
-            UnixStream::connect(self.folder.path().join("socket")).expect("it listens");
+        let mut socket = UnixStream::connect(self.folder.path().join("socket"))
+            .expect("the socket is reachable");
         let request = ProxyRequest::Clients { addresses: vec![LEAVING], action };
-        writeln!(socket, "{}", serde_json::to_string(&request).expect("JSON")).expect("it reads");
+        writeln!(socket, "{}", serde_json::to_string(&request).expect("JSON"))
+            .expect("the write succeeds");
         let line = BufReader::new(socket).lines().next().expect("a reply").expect("a line");
         match serde_json::from_str(&line).expect("JSON") {
             ProxyReply::Clients { count, flows } => (count, flows),
@@ -124,7 +125,7 @@ fn read_head(stream: &mut TcpStream) -> String {
 
 /// Sends `GET /`, and returns whether the response announces the close.
 fn response_closes(client: &mut TcpStream) -> bool {
-    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").expect("it is open");
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").expect("the connection is open");
     let head = read_head(client);
     assert!(head.starts_with("http/1.1 200"), "{head}");
     head.contains("connection: close")
@@ -139,9 +140,9 @@ fn expect_end(stream: &mut TcpStream) {
 
 #[track_caller]
 fn expect_tunnel(client: &mut TcpStream, server: &mut TcpStream) {
-    client.write_all(b"?").expect("it is open");
+    client.write_all(b"?").expect("the connection is open");
     assert_eq!(server.read(&mut [0]).expect("a byte"), 1);
-    server.write_all(b"!").expect("it is open");
+    server.write_all(b"!").expect("the connection is open");
     assert_eq!(client.read(&mut [0]).expect("a byte"), 1);
 }
 

@@ -30,16 +30,18 @@ fn proxy(sections: &str, target: &str) -> (Proxy, u16) {
 }
 
 fn request(port: u16, path: &str) {
-    let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    client.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
-    client.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it reads");
-    client.read_to_end(&mut Vec::new()).expect("an answer");
+    let mut client = TcpStream::connect(("127.0.0.1", port)).expect("the socket is reachable");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    client
+        .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+        .expect("the write succeeds");
+    client.read_to_end(&mut Vec::new()).expect("a response");
 }
 
 /// Accepts the next connection, and returns it once this line has arrived.
 fn accept_with_line(server: &TcpListener, wanted: &str) -> TcpStream {
     let (connection, _) = server.accept().expect("a connection");
-    connection.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    connection.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
     assert!(lines.any(|line| line == wanted), "{wanted} is lost");
     connection
@@ -57,14 +59,14 @@ fn retransmissions(connection: &TcpStream) -> u8 {
 #[test]
 fn a_silently_dead_connection_is_replaced_and_lines_are_queued() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
-    SockRef::from(&server).set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    SockRef::from(&server).set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let address = server.local_addr().expect("an address");
     let ring = format!("ring lines\n format raw\n server s {address}\n");
     let (_proxy, port) = proxy(&ring, "ring@lines");
     request(port, "/before");
     let forgotten = accept_with_line(&server, "/before");
-    let take_nothing = SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
-    SockRef::from(&forgotten).attach_filter(&[take_nothing]).expect("a filter");
+    let drop_all = SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
+    SockRef::from(&forgotten).attach_filter(&[drop_all]).expect("a filter");
     request(port, "/lost");
     let started = Instant::now();
     while retransmissions(&forgotten) < 2 {
@@ -81,7 +83,7 @@ fn lines_go_to_the_new_socket_at_a_path_while_the_old_one_is_open() {
     let (_proxy, port) = proxy("", &path.to_string_lossy());
     let _daemons = ["/first", "/second"].map(|wanted| {
         let daemon = UnixDatagram::bind(&path).expect("a socket");
-        daemon.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+        daemon.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         request(port, wanted);
         let mut line = [0; 100];
         let length = daemon.recv(&mut line);

@@ -18,15 +18,18 @@ use standfast_proxy_admin::run::{self, Proxy};
 /// The address that all names resolve to, if any.
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
-/// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
-/// the service `_told` come two other addresses of that host, and one of IPv6. Else only names that begin with `dual.` have an address of
-/// IPv6. For `dual.mute.example` it is silent where it has no address of IPv4. `_alias` is an alias of
-/// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
-/// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
-/// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
-/// 203.0.113.2; where the zone has that address, at 203.0.113.1. `_apart` is known only where the zone has no address.
-/// The same goes for `_half`, which is like `_pair` there, with `dual.mute.example` as its first host.
-/// `_many` has 1,100 higher ports before port 81.
+/// Resolves every host to the zone's address, and every service to port 81 of `a_node.example`. The exceptions:
+///
+/// - `dual.…`: only these hosts have AAAA records. `dual.mute.example` ignores A queries while the zone has no address.
+/// - `slow.example` takes 100 ms, and the first two queries for `busy.example` are refused.
+/// - `stray.example` also gets a record of another name. Names with `twice` get each record twice.
+/// - `_extra` has two other IPv4 addresses and one IPv6 address of its host in the additional section.
+/// - `_alias` is a CNAME for another service, and the response for `_cut` is truncated.
+/// - The host of `_pods` is named after its address.
+/// - `_pair` has a second host, `b.example`, at 203.0.113.2, or at 203.0.113.1 if the zone has that address.
+/// - `_apart` and `_half` exist only while the zone has no address. `_half` is like `_pair`, with `dual.mute.example`
+///   as its first host.
+/// - `_many` has 1,100 higher ports before port 81.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -34,7 +37,7 @@ fn name_server(zone: Zone) -> u16 {
         let (mut buffer, mut refused) = ([0; 4096], 0);
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let mut message =
-                Message::from_vec(&buffer[..length]).expect("a question").into_response();
+                Message::from_vec(&buffer[..length]).expect("a query").into_response();
             let query = message.queries[0].clone();
             let has_none =
                 query.query_type() == RecordType::A && zone.lock().expect("not poisoned").is_none();
@@ -42,7 +45,7 @@ fn name_server(zone: Zone) -> u16 {
                 continue;
             }
             let mut node = Name::from_ascii("a_node.example.").expect("a name");
-            if query.name().to_ascii().starts_with("_told.") {
+            if query.name().to_ascii().starts_with("_extra.") {
                 // Name servers rotate records between responses, so the order must not matter.
                 for last in [10, 9] {
                     let additional = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
@@ -114,7 +117,7 @@ fn name_server(zone: Zone) -> u16 {
             if query.name().to_ascii().contains("twice") {
                 message.add_answers(message.answers.clone());
             }
-            let _ = socket.send_to(&message.to_vec().expect("an answer"), from);
+            let _ = socket.send_to(&message.to_vec().expect("a response"), from);
         }
     });
     port
@@ -128,7 +131,7 @@ const STATE: &str = "1
 1 be 3 h1 203.0.113.7 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
 1 be 4 h2 203.0.113.1 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
 1 be 5 m2 203.0.113.7 2 8 1 1 9 1 0 0 0 0 0 0 a_node.example 81 _moved._tcp.example 0 0 - - 0
-1 be 6 t1 203.0.113.10 2 0 1 1 9 1 0 0 0 0 0 0 a_node.example 82 _told._tcp.example 0 0 - - 0
+1 be 6 t1 203.0.113.10 2 0 1 1 9 1 0 0 0 0 0 0 a_node.example 82 _extra._tcp.example 0 0 - - 0
 ";
 
 /// A proxy with one backend, `be`.
@@ -164,9 +167,9 @@ impl Fixture {
     fn command(&self, command: &str) -> String {
         let (mut ours, theirs) = UnixStream::pair().expect("sockets");
         self.proxy.serve_api_client(theirs);
-        writeln!(ours, "{command}").expect("it listens");
-        ours.shutdown(Shutdown::Write).expect("it listens");
-        io::read_to_string(ours).expect("an answer")
+        writeln!(ours, "{command}").expect("the socket is reachable");
+        ours.shutdown(Shutdown::Write).expect("the socket is reachable");
+        io::read_to_string(ours).expect("a response")
     }
 
     /// Waits until the servers have these addresses; `-` means none.
@@ -227,7 +230,7 @@ fn the_state_of_a_server_names_the_host_of_its_srv_record() {
 }
 
 #[test]
-fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
+fn port_set_by_an_operator_survives_address_changes() {
     let fixture = Fixture::start(" server s a.example:80\n");
     let resolve_to =
         |ip: Option<[u8; 4]>| *fixture.zone.lock().expect("not poisoned") = ip.map(Into::into);
@@ -249,7 +252,7 @@ fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
 }
 
 #[test]
-fn the_address_that_an_operator_has_set_stays_until_the_name_leads_elsewhere() {
+fn address_set_by_an_operator_stays_until_dns_changes() {
     let fixture = Fixture::start(" server s a.example:80\n");
     let resolve_to = |ip: [u8; 4]| *fixture.zone.lock().expect("not poisoned") = Some(ip.into());
     fixture.expect(&["203.0.113.1:80"]);
@@ -284,12 +287,12 @@ fn the_address_of_an_operator_never_gets_the_port_of_an_srv_record() {
 }
 
 #[test]
-fn addresses_that_come_with_srv_records_count() {
-    Fixture::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
+fn additional_addresses_of_srv_records_are_used() {
+    Fixture::start(" server-template s 1 _extra._tcp.example\n").expect(&["203.0.113.9:81"]);
 }
 
 #[test]
-fn a_record_that_comes_twice_is_one_server() {
+fn duplicate_record_yields_one_server() {
     let fixture = Fixture::start(
         " server-template s 2 _twice._tcp.example\n server-template h 2 twice.example:80\n",
     );
@@ -311,18 +314,18 @@ fn a_service_may_be_an_alias() {
 }
 
 #[test]
-fn a_record_of_another_name_does_not_count() {
+fn record_of_another_name_is_ignored() {
     let fixture = Fixture::start(" server s stray.example:80 resolve-prefer ipv4\n");
     fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
-fn srv_records_that_fit_count_where_tcp_is_closed() {
+fn truncated_srv_response_is_used_if_tcp_is_refused() {
     Fixture::start(" server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
 }
 
 #[test]
-fn srv_records_that_fit_count_where_tcp_is_silent() {
+fn truncated_srv_response_is_used_if_tcp_times_out() {
     let mut silent = None;
     let lines = |port: u16| {
         silent = TcpListener::bind(("127.0.0.1", port)).ok();
@@ -334,13 +337,13 @@ fn srv_records_that_fit_count_where_tcp_is_silent() {
 }
 
 #[test]
-fn the_name_server_is_asked_for_special_names_too() {
+fn special_use_names_are_queried_too() {
     let fixture = Fixture::start(" server a localhost:80\n server b app.localhost:80\n");
     fixture.expect(&["203.0.113.1:80"; 2]);
 }
 
 #[test]
-fn a_response_to_an_earlier_try_counts() {
+fn late_response_to_an_earlier_try_is_accepted() {
     let tries = "timeout retry 60ms\n resolve_retries 100";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {tries}");
     let fixture = Fixture::with_resolvers(lines, " server s slow.example:80 resolve-prefer ipv4\n");
@@ -369,13 +372,13 @@ fn a_query_timeout_moves_no_server_to_the_other_family() {
 }
 
 #[test]
-fn only_the_accepted_family_is_asked_for() {
+fn only_the_accepted_family_is_queried() {
     let fixture = Fixture::start(" server s dual.example:80\nglobal\n dns-accept-family ipv4\n");
     fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
-fn ipv6_is_not_asked_for_automatically_without_a_route() {
+fn ipv6_is_not_queried_automatically_without_a_route() {
     testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
         for line in ["dns-accept-family auto", "setenv STANDFAST_HAPROXY_VERSION 3.3"] {
             let fixture = Fixture::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
@@ -398,16 +401,16 @@ fn a_negative_response_counts_although_another_name_server_is_silent() {
 }
 
 #[test]
-fn a_name_server_may_speak_tcp_alone_and_have_fewer_workers_than_there_are_names() {
+fn tcp_only_name_server_with_few_workers_resolves_all_names() {
     let work = |listener: TcpListener, port: u16| {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let (mut length, mut buffer) = ([0; 2], [0; 4096]);
         for mut stream in listener.incoming().flatten() {
             while stream.read_exact(&mut length).is_ok() {
-                let question = &mut buffer[..u16::from_be_bytes(length).into()];
-                stream.read_exact(question).expect("a question");
-                socket.send_to(question, ("127.0.0.1", port)).expect("a name server");
-                let length = socket.recv(&mut buffer).expect("an answer");
+                let query = &mut buffer[..u16::from_be_bytes(length).into()];
+                stream.read_exact(query).expect("a query");
+                socket.send_to(query, ("127.0.0.1", port)).expect("a name server");
+                let length = socket.recv(&mut buffer).expect("a response");
                 let _ =
                     stream.write_all(&[&(length as u16).to_be_bytes(), &buffer[..length]].concat());
             }
@@ -457,7 +460,7 @@ fn backends_with_the_same_name_and_family_share_one_query() {
 }
 
 #[test]
-fn a_backend_that_is_new_to_a_name_gets_no_old_answer() {
+fn new_backend_gets_no_stale_response() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n timeout resolve 1h");
     let servers =
         " server s a.example:80\nbackend b\n server s b.example:81 resolvers r init-addr none\n";
@@ -469,14 +472,14 @@ fn a_backend_that_is_new_to_a_name_gets_no_old_answer() {
 }
 
 #[test]
-fn after_an_error_the_name_server_is_asked_again_before_the_next_round() {
+fn failed_query_is_retried_before_the_next_round() {
     let times = "timeout resolve 1h\n timeout retry 300ms";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
     Fixture::with_resolvers(lines, " server s busy.example:80\n").expect(&["203.0.113.1:80"]);
 }
 
 #[test]
-fn names_of_a_disabled_backend_are_not_asked_for() {
+fn names_of_a_disabled_backend_are_not_queried() {
     let servers = " disabled\n server s a.example:80\nbackend b\n \
                    server s a.example:81 resolvers r init-addr none\n";
     Fixture::start(servers).expect(&["-", "203.0.113.1:81"]);
@@ -541,7 +544,7 @@ fn a_new_srv_record_does_not_get_the_server_that_was_drained_for_another() {
 #[test]
 fn the_host_of_an_srv_record_is_reached_in_the_preferred_network() {
     let fixture =
-        Fixture::start(" server-template s 1 _told._tcp.example resolve-net 203.0.113.10/31\n");
+        Fixture::start(" server-template s 1 _extra._tcp.example resolve-net 203.0.113.10/31\n");
     fixture.expect(&["203.0.113.10:81"]);
 }
 
@@ -580,7 +583,7 @@ fn a_host_that_has_moved_since_the_state_file_keeps_its_server() {
 #[test]
 fn a_host_with_several_addresses_stays_at_that_of_the_state_file() {
     let fixture = Fixture::start(
-        " load-server-state-from-file global\n server-template t 1 _told._tcp.example init-addr last\n\
+        " load-server-state-from-file global\n server-template t 1 _extra._tcp.example init-addr last\n\
          global\n server-state-file /state\n",
     );
     // The port shows that a response has arrived.
@@ -596,7 +599,7 @@ fn one_name_server_may_have_an_srv_record_and_another_one_its_host() {
 }
 
 #[test]
-fn srv_records_with_a_slow_host_count_although_another_name_server_has_none() {
+fn srv_records_with_a_slow_host_win_over_a_negative_response() {
     let other = name_server(Zone::default());
     let more = format!("nameserver o 127.0.0.1:{other}\n timeout retry 200ms");
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {more}");
@@ -634,7 +637,7 @@ fn addresses_that_were_lost_with_their_name_do_not_come_back_with_it() {
 }
 
 #[test]
-fn all_srv_records_of_a_long_answer_count() {
+fn all_srv_records_of_a_long_response_are_used() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n accepted_payload_size 65535");
     Fixture::with_resolvers(lines, " server-template s 1 _many._tcp.x\n")
         .expect(&["203.0.113.1:81"]);
@@ -649,8 +652,8 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
         Fixture::with_resolvers(|_| format!("nameserver n {address}"), " server s a.example:80\n");
     let (mut buffer, mut ports) = ([0; 512], Vec::new());
     for _ in 0..20 {
-        let (length, from) = socket.recv_from(&mut buffer).expect("a question");
-        let mut right = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+        let (length, from) = socket.recv_from(&mut buffer).expect("a query");
+        let mut right = Message::from_vec(&buffer[..length]).expect("a query").into_response();
         let query = right.queries[0].clone();
         if query.query_type() == RecordType::A {
             let data = RData::A(Ipv4Addr::LOCALHOST.into());
@@ -658,9 +661,9 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
         }
         let mut first = right.clone();
         spoil(&mut first);
-        socket.send_to(&first.to_vec().expect("an answer"), from).expect("sent");
+        socket.send_to(&first.to_vec().expect("a response"), from).expect("sent");
         if first.id != right.id {
-            socket.send_to(&right.to_vec().expect("an answer"), from).expect("sent");
+            socket.send_to(&right.to_vec().expect("a response"), from).expect("sent");
         }
         ports.push(from.port());
     }
@@ -669,7 +672,7 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
 }
 
 #[test]
-fn a_name_keeps_its_port_while_all_is_well() {
+fn name_keeps_its_source_port_while_queries_succeed() {
     assert!(changes_of_port(|_| {}) < 5);
     assert!(changes_of_port(|it| it.metadata.id ^= 1) > 10);
     assert!(changes_of_port(|it| it.metadata.response_code = ResponseCode::Refused) > 10);
@@ -686,14 +689,14 @@ fn a_query_does_not_spend_all_its_tries_on_a_reused_port() {
     let _fixture = Fixture::with_resolvers(lines, " server s a.example:80\n");
     let (mut buffer, mut last) = ([0; 512], None);
     let kept = (0..20).find_map(|_| {
-        let (length, from) = socket.recv_from(&mut buffer).expect("a question");
+        let (length, from) = socket.recv_from(&mut buffer).expect("a query");
         if last.replace(from) == Some(from) {
             return Some(from);
         }
-        let answer = Message::from_vec(&buffer[..length]).expect("a question").into_response();
-        socket.send_to(&answer.to_vec().expect("an answer"), from).expect("sent");
+        let answer = Message::from_vec(&buffer[..length]).expect("a query").into_response();
+        socket.send_to(&answer.to_vec().expect("a response"), from).expect("sent");
         None
     });
     let kept = kept.expect("a port that is used again");
-    assert!((0..3).any(|_| socket.recv_from(&mut buffer).expect("a question").1 != kept));
+    assert!((0..3).any(|_| socket.recv_from(&mut buffer).expect("a query").1 != kept));
 }

@@ -69,7 +69,7 @@ impl Setup {
         [at_server, packets_received(&client)]
     }
 
-    /// The least of each count in many exchanges: a stall of the machine adds delayed ACKs.
+    /// The minimum of each count over many exchanges: a stall of the machine adds delayed ACKs.
     fn fewest_packets(&self) -> [u32; 2] {
         let counts = (0..200).map(|_| self.exchange());
         counts.reduce(|least, next| [least[0].min(next[0]), least[1].min(next[1])]).unwrap()

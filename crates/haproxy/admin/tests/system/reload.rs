@@ -1,4 +1,4 @@
-//! Clients that come in the middle of a reload, and those that stay over it.
+//! Clients that connect during a reload, and those that stay connected across it.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -59,13 +59,13 @@ fn free_address() -> SocketAddr {
 
 /// Sends `request`, and reads until the response ends with `end`.
 fn exchange(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
-    let mut client = TcpStream::connect(to).expect("it listens");
-    client.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
-    client.write_all(request).expect("it reads");
+    let mut client = TcpStream::connect(to).expect("the socket is reachable");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    client.write_all(request).expect("the write succeeds");
     let mut response = Vec::new();
     while !response.ends_with(end) {
         let mut byte = [0];
-        client.read_exact(&mut byte).expect("an answer");
+        client.read_exact(&mut byte).expect("a response");
         response.extend(byte);
     }
     client
@@ -137,7 +137,7 @@ fn a_response_that_was_refused_does_not_keep_its_frontend() {
     let text = format!("listen l\n mode http\n bind {free}\n server s {address}\n");
     let responder = std::thread::spawn(move || {
         let (mut connection, _) = server.accept().expect("the proxy");
-        connection.write_all(b"HTTP/1.1 200 OK\r\nno field\r\n\r\n").expect("it reads");
+        connection.write_all(b"HTTP/1.1 200 OK\r\nno field\r\n\r\n").expect("the write succeeds");
         connection
     });
     assert_old_generations_are_freed(&text, 1, || {
@@ -161,7 +161,7 @@ fn a_client_that_follows_a_ring_does_not_keep_the_configuration() {
 
 #[cfg(feature = "http3")]
 #[test]
-fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
+fn idle_quic_socket_does_not_keep_the_configuration() {
     let (free, quic) = (free_address(), free_address());
     let text = format!(
         "frontend f\n mode http\n bind {free}\n bind quic4@{quic} ssl strict-sni crt-list /none\n \
@@ -175,7 +175,7 @@ fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
 
 #[cfg(feature = "lua")]
 #[test]
-fn what_a_script_has_looked_up_does_not_keep_the_map() {
+fn lookup_by_a_script_does_not_keep_the_map() {
     let free = free_address();
     let text = format!(
         " lua-load /lua\nfrontend f\n mode http\n bind {free}\n \

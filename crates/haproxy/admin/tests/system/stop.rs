@@ -1,4 +1,4 @@
-//! How a proxy stops while clients come.
+//! How a proxy stops while clients are connecting.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -41,28 +41,28 @@ fn clients_in_the_backlog_of_a_closing_socket_are_served() {
     assert!(!proxy.is_idle());
     for mut client in clients {
         let request = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-        client.write_all(request).expect("it is not reset");
+        client.write_all(request).expect("the connection is not reset");
         let mut response = String::new();
-        client.read_to_string(&mut response).expect("it is not reset");
+        client.read_to_string(&mut response).expect("the connection is not reset");
         assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     }
     while !proxy.is_idle() {
-        assert!(started.elapsed() < Duration::from_secs(20), "it does not end");
+        assert!(started.elapsed() < Duration::from_secs(20), "the proxy does not become idle");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(connect().is_err());
 }
 
 #[test]
-fn a_request_that_is_on_its_way_when_the_proxy_stops_is_answered() {
+fn request_in_flight_during_a_stop_gets_a_response() {
     let (proxy, port) = proxy("");
     let request = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
-    let send = |client: &mut TcpStream| client.write_all(request).expect("it is open");
+    let send = |client: &mut TcpStream| client.write_all(request).expect("the connection is open");
     let receive = |client: &mut TcpStream| {
         let mut response = Vec::new();
         while !response.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
-            client.read_exact(&mut byte).expect("an answer");
+            client.read_exact(&mut byte).expect("a response");
             response.push(byte[0]);
         }
         String::from_utf8(response).expect("a head")
@@ -88,14 +88,14 @@ fn every_http2_client_is_closed_within_close_spread_time() {
         let mut client = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
         client
             .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
-            .expect("it is open");
+            .expect("the connection is open");
         client.read_exact(&mut [0; 9]).expect("settings");
         client
     };
     let clients: Vec<_> = (0..20).map(connect).collect();
     proxy.soft_stop();
     for mut client in clients {
-        client.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
-        client.read_to_end(&mut Vec::new()).expect("it ends");
+        client.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+        client.read_to_end(&mut Vec::new()).expect("the connection ends");
     }
 }

@@ -194,9 +194,10 @@ impl Fixture {
         if !path.exists() {
             proxy.serve_watchers(UnixListener::bind(&path).expect("a socket")).expect("a thread");
         }
-        let mut stream = UnixStream::connect(path).expect("it listens");
+        let mut stream = UnixStream::connect(path).expect("the socket is reachable");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        writeln!(stream, "{}", serde_json::to_string(request).expect("JSON")).expect("it reads");
+        writeln!(stream, "{}", serde_json::to_string(request).expect("JSON"))
+            .expect("the write succeeds");
         let line = BufReader::new(stream).lines().next().expect("a line").expect("a reply");
         serde_json::from_str(&line).expect("a reply")
     }
@@ -210,9 +211,9 @@ impl Fixture {
 }
 
 fn send(to: SocketAddr, head: &str) -> TcpStream {
-    let mut client = TcpStream::connect(to).expect("it listens");
+    let mut client = TcpStream::connect(to).expect("the socket is reachable");
     client.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-    client.write_all(format!("{head}\r\n\r\n").as_bytes()).expect("it reads");
+    client.write_all(format!("{head}\r\n\r\n").as_bytes()).expect("the write succeeds");
     client
 }
 
@@ -230,8 +231,8 @@ fn get(to: SocketAddr) -> Ipv4Addr {
 fn command(proxy: &Proxy, command: &str) -> String {
     let (mut ours, theirs) = UnixStream::pair().expect("sockets");
     proxy.serve_api_client(theirs);
-    writeln!(ours, "{command}").expect("it listens");
-    ours.shutdown(Shutdown::Write).expect("it listens");
+    writeln!(ours, "{command}").expect("the socket is reachable");
+    ours.shutdown(Shutdown::Write).expect("the socket is reachable");
     io::read_to_string(ours).expect("a response")
 }
 
@@ -325,7 +326,7 @@ fn a_removed_server_finishes_its_requests_and_gets_no_new_ones() {
     assert!(command(&proxy, "del server app/web-127.77.0.1").contains("follows a DNS record"));
     let moved = command(&proxy, "set server app/web-127.77.0.2 addr 127.77.0.9");
     assert!(moved.contains("follows a DNS record"), "{moved}");
-    slow.write_all(b"\n").expect("it reads");
+    slow.write_all(b"\n").expect("the write succeeds");
     assert_eq!(response(slow), ip(1));
     expect(&proxy, 2..3);
 }

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
-/// A collector whose requests the test answers.
+/// A collector whose responses the test controls.
 struct Collector {
     port: u16,
     requests: Receiver<Export>,
@@ -166,9 +166,9 @@ frontend server
 }
 
 fn send(port: u16, request: &str) -> BufReader<TcpStream> {
-    let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    let mut client = TcpStream::connect(("127.0.0.1", port)).expect("the socket is reachable");
     client.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-    client.write_all(request.as_bytes()).expect("it reads");
+    client.write_all(request.as_bytes()).expect("the write succeeds");
     BufReader::new(client)
 }
 
@@ -375,7 +375,10 @@ fn a_collector_that_hangs_costs_spans_and_no_requests() {
     while site.counters()[1] == 0 {
         assert!(requests < 10 * QUEUE_CAPACITY, "the queue has no limit");
         for _ in 0..BATCH_SIZE {
-            client.get_mut().write_all(b"GET /ids HTTP/1.1\r\nhost: a\r\n\r\n").expect("it reads");
+            client
+                .get_mut()
+                .write_all(b"GET /ids HTTP/1.1\r\nhost: a\r\n\r\n")
+                .expect("the write succeeds");
             assert!(read_message(&mut client).0.starts_with("http/1.1 200 "));
         }
         requests += BATCH_SIZE;

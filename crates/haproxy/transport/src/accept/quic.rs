@@ -38,7 +38,7 @@ use crate::transport::Transport;
 
 /// The most datagrams queued for a connection's thread; further ones are dropped.
 const MAX_QUEUED: usize = 4096;
-/// The same while memory is short.
+/// The limit while memory is short.
 const MAX_QUEUED_WHEN_SHORT: usize = 16;
 /// How many datagrams, or GRO groups of them, one system call receives.
 const BATCH: usize = 8;

@@ -21,7 +21,6 @@ use super::http3::Client;
 )]
 #[derive(Debug)]
 pub enum Codec {
-    /// HTTP/2
     Http2(h2::Connection<User>),
     /// FastCGI, and the receiver of the scripts' standard error.
     FastCgi(fcgi::Connection<User>, Option<Arc<dyn Stderr>>),

@@ -34,7 +34,6 @@ pub struct Status {
     pub local: SocketAddr,
     /// The client's current address.
     pub remote: SocketAddr,
-    /// The phase of its life.
     pub phase: Phase,
     /// Round trip, congestion window and losses.
     pub path: PathStats,

@@ -165,7 +165,7 @@ mod tests {
     use super::{VerifyError, summarize};
 
     #[test]
-    fn neither_an_expired_list_nor_a_date_hides_a_forged_signature() {
+    fn expiry_errors_do_not_hide_a_forged_signature() {
         let of = |numbers: &[u32]| {
             let errors: Vec<_> =
                 numbers.iter().map(|&code| VerifyError { depth: 0, code }).collect();

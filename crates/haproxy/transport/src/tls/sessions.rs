@@ -170,9 +170,9 @@ impl StoresServerSessions for Aging<Cache> {
 pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
     let mut config = config.clone();
     let (tickets, cache) = (config.ticketer, config.session_storage);
-    let heir = Arc::new(InheritedAge { tickets, cache, verified_at: OnceLock::new() });
-    config.ticketer = Arc::clone(&heir) as _;
-    config.session_storage = heir;
+    let inherited = Arc::new(InheritedAge { tickets, cache, verified_at: OnceLock::new() });
+    config.ticketer = Arc::clone(&inherited) as _;
+    config.session_storage = inherited;
     config
 }
 

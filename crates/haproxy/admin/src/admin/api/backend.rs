@@ -70,13 +70,13 @@ impl<'a> NewBackend<'a> {
                 "Dynamic backends only support TCP or HTTP mode, whereas default proxy '{defaults}' uses 'mode {other}'.\n"
             ));
         }
-        let namesake = match (generation.frontend(name), generation.backend(name)) {
+        let conflict = match (generation.frontend(name), generation.backend(name)) {
             (Some(front), _) if front.config.kind.is_backend() => Some("proxy"),
             (Some(_), _) => Some("frontend"),
             (_, Some(_)) => Some("backend"),
             _ => templates.contains_key(name).then_some("defaults"),
         };
-        if let Some(kind) = namesake {
+        if let Some(kind) = conflict {
             return Err(failure(&format!("name is already used by other proxy '{kind} {name}'.")));
         }
         let (mut proxy, warnings) = template.instantiate(name, mode).map_err(|it| failure(&it))?;

@@ -55,7 +55,6 @@ pub(super) const DENIED: &str = "Permission denied\n";
 /// A command's handler.
 type Run = fn(&mut Call<'_>) -> CommandResult;
 
-/// One command.
 pub(super) struct CommandSpec {
     pub(super) words: &'static str,
     /// The minimum privilege level. A handler may require more for some arguments.

@@ -218,7 +218,7 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
                 words if let Some(name) = script => {
                     script::command::run(&proxy.generation(), &name, words).await
                 }
-                words => inert(command::run(words, payload, &mut session, proxy)),
+                words => escape_controls(command::run(words, payload, &mut session, proxy)),
             };
             // Each thread uses the old certificates until it has read the new ones from its command queue.
             if matches!(verb, "add" | "commit" | "del" | "set")
@@ -247,7 +247,7 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
             }
             let response = raw::show(response.as_bytes());
             if matches!(verb, "show" | "wait") {
-                // A client that leaves during these wants nothing more.
+                // A client that disconnects during these writes needs no further responses.
                 write(stream, &response, session.timeout).await?;
             } else {
                 output.extend_from_slice(&response);
@@ -273,9 +273,9 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// A response that cannot control a terminal. Clients and servers have chosen parts of it, such as the keys of a map.
-/// NUL stays, because `show events -0` ends its lines with it.
-pub(super) fn inert(response: String) -> String {
+/// Escapes terminal control characters in a response. Clients and servers have chosen parts of it, such as the keys of
+/// a map. NUL stays, because `show events -0` ends its lines with it.
+pub(super) fn escape_controls(response: String) -> String {
     match sys::terminal::escaped(&response, &['\n', '\t', '\0']) {
         Cow::Borrowed(_) => response,
         Cow::Owned(escaped) => escaped,

@@ -173,8 +173,8 @@ fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Certifica
             continue;
         }
         let binds = Arc::make_mut(proxy).binds.iter_mut();
-        let with_it = binds.filter_map(|bind| bind.tls.as_deref_mut()).filter(|tls| has(tls));
-        with_it.for_each(|tls| change(&mut tls.certificates));
+        let with_list = binds.filter_map(|bind| bind.tls.as_deref_mut()).filter(|tls| has(tls));
+        with_list.for_each(|tls| change(&mut tls.certificates));
     }
 }
 

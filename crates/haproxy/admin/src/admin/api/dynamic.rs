@@ -48,7 +48,7 @@ impl From<Obstacle> for String {
     }
 }
 
-/// Why no server can be added to this backend, if that is so.
+/// Why no server can be added to this backend, if that is the case.
 pub(super) fn refusal(backend: &ProxyState) -> Option<String> {
     let pool = lock(&backend.pool);
     let is_static = pool.is_static() || pool.settings().algorithm == Algorithm::StaticRoundRobin;

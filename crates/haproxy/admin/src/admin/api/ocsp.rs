@@ -31,14 +31,14 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
         return Err("Unable to parse OCSP response.\n".to_owned());
     };
     let shared = der.as_slice().into();
-    let is_it = |it: &Certificate| matches_certificate(&response, &it.pem);
+    let is_match = |it: &Certificate| matches_certificate(&response, &it.pem);
     // An unused certificate keeps its response for when it is added to a list.
     let mut stores = PemStores::lock(&call.generation.process);
     let store = stores.of(Kind::Certificate);
     let unused = store.unused.iter().filter(|(_, pem)| matches_certificate(&response, pem));
     let unused: Vec<_> =
         unused.map(|(path, _)| (path.clone(), Some(Arc::clone(&shared)))).collect();
-    if unused.is_empty() && !certificates(&call.generation.config).any(is_it) {
+    if unused.is_empty() && !certificates(&call.generation.config).any(is_match) {
         return Err(
             "OCSP single response: Certificate ID does not match any certificate or issuer.\n"
                 .to_owned(),
@@ -46,16 +46,16 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     }
     // Reject an invalid response: it would not be stapled, and the current one would be lost.
     let now = sys::clock::unix_now().as_secs().cast_signed();
-    let flaw = match response.staple_period() {
+    let problem = match response.staple_period() {
         Some(validity) => (!validity.contains(&now)).then_some("no longer valid"),
         None if response.next_update.is_none() => Some("missing nextupdate"),
         None => Some("certificate status is unknown"),
     };
-    if let Some(flaw) = flaw {
-        return Err(format!("OCSP single response: {flaw}.\n"));
+    if let Some(problem) = problem {
+        return Err(format!("OCSP single response: {problem}.\n"));
     }
     let changed = call.proxy.modify_config(&mut |config| {
-        replace_each(config, |it| is_it(it).then(|| Some(Arc::clone(&shared))));
+        replace_each(config, |it| is_match(it).then(|| Some(Arc::clone(&shared))));
     });
     changed.map_err(|error| error + "\n")?;
     store.responses.extend(unused);

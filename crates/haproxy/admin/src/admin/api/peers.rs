@@ -17,12 +17,12 @@ pub(super) fn peers(call: &mut Call<'_>) -> CommandResult {
     let wanted = call.words.iter().find(|word| !matches!(word.as_str(), "dict" | "-"));
     let fits = |name: &str| wanted.is_none_or(|wanted| name == *wanted);
     let mut out = String::new();
-    let boards = lock(&call.generation.process.extension::<PeersStats>().all).clone();
+    let all_stats = lock(&call.generation.process.extension::<PeersStats>().all).clone();
     for section in call.generation.config.peers.iter().filter(|section| fits(&section.name)) {
         let date = accept_date(SystemTime::now());
         let date = date.split('.').next().unwrap_or_default();
-        match boards.iter().find(|board| board.name == section.name) {
-            Some(board) => show(board, date, &mut out),
+        match all_stats.iter().find(|stats| stats.name == section.name) {
+            Some(stats) => show(stats, date, &mut out),
             None => {
                 let _ = writeln!(out, "{section:p}: [{date}] id={} disabled=1", section.name);
             }
@@ -34,14 +34,14 @@ pub(super) fn peers(call: &mut Call<'_>) -> CommandResult {
     }
 }
 
-fn show(board: &Arc<SectionStats>, date: &str, out: &mut String) {
-    let complete = if board.complete.load(Relaxed) { "" } else { " resync=pending" };
-    let _ = writeln!(out, "{:p}: [{date}] id={} disabled=0{complete}", *board, board.name);
-    for member in &board.members {
+fn show(stats: &Arc<SectionStats>, date: &str, out: &mut String) {
+    let complete = if stats.complete.load(Relaxed) { "" } else { " resync=pending" };
+    let _ = writeln!(out, "{:p}: [{date}] id={} disabled=0{complete}", *stats, stats.name);
+    for member in &stats.members {
         let state = lock(&member.state).clone();
         self::member(member, &state, out);
         out.push_str("        shared tables:\n");
-        for (index, shared) in board.tables.iter().enumerate() {
+        for (index, shared) in stats.tables.iter().enumerate() {
             let position = state.positions.get(index).copied().unwrap_or_default();
             table(index + 1, shared, position, out);
         }

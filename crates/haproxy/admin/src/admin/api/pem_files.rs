@@ -186,12 +186,12 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> CommandResult {
             count = replace(config, kind, &name, pem);
             if kind == Kind::Certificate {
                 // A response that is still valid for the certificate is only replaced by another valid one.
-                let is_it = |it: &Certificate| {
+                let is_match = |it: &Certificate| {
                     let serves = |der: &[u8]| ocsp::is_usable_for(der, it);
                     response.as_deref().is_some_and(serves)
                         || !it.ocsp_response.as_deref().is_some_and(serves)
                 };
-                ocsp::replace(config, &name, response.as_ref(), is_it);
+                ocsp::replace(config, &name, response.as_ref(), is_match);
             }
         });
         if let Err(error) = changed {

@@ -375,9 +375,9 @@ fn set_address(
         parts.push("no need to change the port".to_owned());
     }
     *now = Some(SocketAddr::new(ip, new_port));
-    let mut overruled = lock(&it.server.overridden_address);
-    *overruled = overruled.or(old_ip).filter(|before| *before != ip);
-    drop((overruled, now));
+    let mut overridden = lock(&it.server.overridden_address);
+    *overridden = overridden.or(old_ip).filter(|before| *before != ip);
+    drop((overridden, now));
     it.server.idle.clear();
     it.proxy.update_ring_key(&it.server);
     call.generation.process.overrides.follow_address(&call.generation, &it.proxy, &it.server);

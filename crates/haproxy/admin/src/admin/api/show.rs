@@ -19,7 +19,7 @@ use proxy_transport::listen::address;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::command::{Call, CommandResult, DENIED};
-use super::connection::{inert, write};
+use super::connection::{escape_controls, write};
 use super::limit::backend_index;
 use crate::admin::stats::name_servers;
 use crate::admin::stats::object::{Selection, objects};
@@ -229,7 +229,7 @@ pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
             return stream.write_all(b"No such event sink\n").await;
         };
         next = after;
-        let lines = inert(String::from_utf8_lossy(&lines).into_owned());
+        let lines = escape_controls(String::from_utf8_lossy(&lines).into_owned());
         write(stream, lines.as_bytes(), timeout).await?;
         tokio::select! {
             () = notified => {}

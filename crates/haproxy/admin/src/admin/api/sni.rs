@@ -43,9 +43,9 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
     for front in fronts {
         for bind in &front.binds {
             let Some(settings) = &bind.tls else { continue };
-            let place = config.sources.outermost(bind.span);
-            let file = config.sources.file(place.file).path().display();
-            let line = format!("{}/{file}:{}", front.name, config.sources.location(place).line);
+            let span = config.sources.outermost(bind.span);
+            let file = config.sources.file(span.file).path().display();
+            let line = format!("{}/{file}:{}", front.name, config.sources.location(span).line);
             rows(&mut out, &line, settings, expired_at);
         }
     }
@@ -55,7 +55,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
 /// Writes the rows of a `bind` line. With `expired_at` (Unix time), only for certificates that have expired by then.
 fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i64>) {
     let defaults = tls::defaults(settings);
-    for (place, certificate) in settings.certificates.iter().enumerate() {
+    for (index, certificate) in settings.certificates.iter().enumerate() {
         // An ACME certificate may not have been issued yet.
         let chain = tls::certificates(&certificate.pem).unwrap_or_default();
         let Some(der) = chain.first() else { continue };
@@ -66,7 +66,7 @@ fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i
         let (names, excluded) = tls::served_names(certificate, der);
         let mut names: BTreeSet<_> =
             names.iter().map(String::as_str).filter(|it| *it != "*").collect();
-        if defaults.binary_search(&place).is_ok() && !settings.strict_sni {
+        if defaults.binary_search(&index).is_ok() && !settings.strict_sni {
             names.insert("*");
         }
         let excluded = excluded.iter().map(|name| format!("!{name}")).collect::<Vec<_>>().join(" ");

@@ -22,7 +22,6 @@ pub(super) const B: u8 = 2;
 pub(super) const S: u8 = 4;
 pub(super) const L: u8 = 8;
 
-/// One column.
 pub(super) struct Column {
     pub(super) name: &'static str,
     /// Origin, nature and scope, a letter each (`show stat typed`).

@@ -18,7 +18,6 @@ pub(crate) enum OutputFormat {
     Plain,
     /// A line for each value, with its type and tags.
     Typed,
-    /// JSON.
     Json,
 }
 

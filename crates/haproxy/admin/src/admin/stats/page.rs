@@ -143,7 +143,7 @@ fn top(out: &mut String, generation: &Generation, settings: &Stats, options: &Ur
         if name.is_empty() { "" } else { " on " },
         Html(&name),
     );
-    // On a narrow screen, each number follows its heading. The name, state and check need none.
+    // On a narrow screen, each number follows its heading. The name, state and check need no heading.
     out.push_str("@media (max-width: 1199px) {");
     for (index, (heading, _)) in COLUMN_HEADINGS.iter().enumerate().skip(2) {
         let _ = write!(out, "td:nth-child({})::before {{ content: \"{heading} \" }}", index + 2);

@@ -31,7 +31,7 @@ fn body(generation: &Generation, response: Response) -> String {
 }
 
 #[test]
-fn every_cell_is_haproxys() {
+fn every_cell_matches_haproxy() {
     let theirs = include_str!("tests/haproxy-2.6.12.csv");
     let generation = generation();
     let ours = output::objects(
@@ -103,7 +103,7 @@ fn request(method: &str, target: &str) -> Head {
 }
 
 #[test]
-fn the_page_refreshes_itself_unless_told_not_to() {
+fn page_refreshes_unless_norefresh_is_set() {
     let generation = generation();
     let page = send_request(&generation, &request("GET", "/stats"), "", false);
     assert_eq!(page.status, 200);
@@ -137,7 +137,7 @@ fn the_page_accepts_commands_as_haproxy_does() {
 }
 
 #[test]
-fn the_pages_own_form_learns_what_was_done() {
+fn page_form_gets_the_details_of_the_outcome() {
     let generation = generation();
     let message = |target: &str| {
         let page = body(&generation, send_request(&generation, &request("GET", target), "", true));
@@ -162,7 +162,7 @@ fn the_pages_own_form_learns_what_was_done() {
         post("s=s1&action=arunn"),
         "Nothing was changed: “force agent UP” has no effect on 1 server in app."
     );
-    // A link cannot put its own words on the page.
+    // A link cannot inject text into the page.
     let forged = "/stats;st=DONE;action=ready;done=1;s=call+us;b=";
     assert_eq!(message(&format!("{forged}app")), format!("{applied} 1 server in app."));
     assert_eq!(message(&format!("{forged}call+us")), "The action was applied.");
@@ -220,7 +220,7 @@ fn averages_include_sessions_that_bypassed_balancing() {
 
 /// A report uses the configuration that it started with, which shares the pool with the next one.
 #[test]
-fn a_new_server_gives_no_server_the_weight_of_another() {
+fn added_server_does_not_shift_the_reported_weights() {
     let generation = |servers: &str, old: Option<&Generation>| {
         let path = PathBuf::from("haproxy.cfg");
         let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");

@@ -4,21 +4,18 @@ use std::fmt::{self, Write as _};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-/// A value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
-    /// This object has none: an empty cell.
+    /// The object has no such value: an empty cell.
     None,
     Number(i64),
     Text(String),
 }
 
-/// A number.
 pub(super) fn of(number: impl Into<i64>) -> Value {
     Value::Number(number.into())
 }
 
-/// A number, if there is one.
 pub(super) fn some(number: Option<u32>) -> Value {
     number.map_or(Value::None, of)
 }
@@ -28,22 +25,19 @@ pub(super) fn positive(number: u32) -> Value {
     some((number > 0).then_some(number))
 }
 
-/// A large number.
 pub(super) fn count(number: u64) -> Value {
     Value::Number(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// A counter.
 pub(super) fn number(counter: &AtomicU64) -> Value {
     count(counter.load(Relaxed))
 }
 
-/// What a total has counted besides these parts.
+/// The total less these parts.
 pub(super) fn remainder(total: &AtomicU64, parts: &[AtomicU64]) -> Value {
     count(total.load(Relaxed).saturating_sub(parts.iter().map(|it| it.load(Relaxed)).sum()))
 }
 
-/// A gauge.
 pub(super) fn gauge(atomic: &AtomicU32) -> Value {
     of(atomic.load(Relaxed))
 }

@@ -124,7 +124,6 @@ pub(crate) struct HealthView {
     pub(crate) agent: Option<CheckView>,
 }
 
-/// Whole seconds.
 pub(super) fn seconds(time: std::time::Duration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }

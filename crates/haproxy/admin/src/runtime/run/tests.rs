@@ -52,7 +52,10 @@ fn real_time_a_change_that_is_under_way_does_not_undo_a_stop() {
     let (generation, started) = (proxy.generation(), Instant::now());
     let until = |holds: &dyn Fn() -> bool| {
         while !holds() {
-            assert!(started.elapsed() < Duration::from_secs(20), "it does not happen");
+            assert!(
+                started.elapsed() < Duration::from_secs(20),
+                "timed out waiting for the condition"
+            );
             std::thread::sleep(Duration::from_millis(1));
         }
     };

@@ -1,7 +1,8 @@
 //! Decides which library connects to a server, and remembers the servers that need OpenSSL.
 //!
-//! The second attempt offers all that the line allows, TLS 1.3 included. Whoever forges the failure of the first one
-//! therefore gains no downgrade: the server still selects from the full offer, and the handshake protects that choice.
+//! The second attempt offers all that the line allows, TLS 1.3 included. An attacker who forges the failure of the
+//! first one therefore gains no downgrade: the server still selects from the full offer, and the handshake protects
+//! that choice.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};

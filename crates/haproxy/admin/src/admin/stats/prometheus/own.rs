@@ -15,7 +15,7 @@ use crate::admin::stats::object::{Object, Selection, objects};
 use crate::admin::stats::report::ReportWriter;
 use crate::{certificates, peers};
 
-/// Writes those that a scrape asks for.
+/// Writes the metrics that a scrape requests.
 pub(super) async fn write(
     out: &mut ReportWriter,
     generation: &Generation,
