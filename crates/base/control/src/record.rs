@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 pub use vrrp::Severity;
 
 use crate::Timestamp;
-use crate::balancing::ServerPattern;
 
 /// The kind of event that reports that another program removed an address, route or rule.
 pub const REMOVED: &str = "removed-by-others";
@@ -13,12 +12,10 @@ pub const REMOVED: &str = "removed-by-others";
 /// An event in a role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// Greater than that of every earlier record of the role, also of its earlier processes. In a stream,
-    /// a gap within the records of one process means lost records.
+    /// Greater than that of every earlier record of the role, including those of its earlier processes. In a stream, a
+    /// gap within the records of one process means lost records.
     pub seq: u64,
-    /// When.
     pub time: Timestamp,
-    /// Its severity.
     pub severity: Severity,
     /// The instance or group concerned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,24 +65,5 @@ fn without_expected(result: &str) -> String {
         }
         (Some((before, _)), _) => format!("{before}'…"),
         _ => result.to_owned(),
-    }
-}
-
-impl Record {
-    /// Whether this is about an instance, a group, a server or its backend: `10.0.0.2:80 of 198.51.100.1:80`
-    /// is about both, and so is `app/web1`. Virtual and real servers may be written as in orders.
-    pub fn is_about(&self, name: &str) -> bool {
-        let wanted = ServerPattern::of(name);
-        // `[GROUP]:0`
-        let is_of_group = |part: &str| {
-            let group = part.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
-            group.is_some_and(|(group, _)| group == name)
-        };
-        self.subject.as_deref().is_some_and(|subject| {
-            let parts = subject.split(" of ").chain(subject.split('/'));
-            subject == name
-                || parts.into_iter().any(|part| part == name)
-                || subject.split(" of ").any(|part| wanted.means_name(part) || is_of_group(part))
-        })
     }
 }
