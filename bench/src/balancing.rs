@@ -18,10 +18,10 @@ use crate::cost::{cpu_time, pss};
 use crate::outage::late;
 use crate::table::{seconds, worst};
 
-/// The machine is emulated: 40,000 requests with an answer each take their time.
+/// The machine is emulated, so 40,000 netlink requests take long.
 const LIMIT: Duration = Duration::from_secs(240);
 
-/// Between two looks at the kernel.
+/// The interval at which the kernel is polled.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Real servers of each virtual server.
@@ -32,21 +32,20 @@ pub(crate) fn thousand(subject: &Subject) -> Result<Vec<f64>, LabError> {
     large(subject, 1000)
 }
 
-/// The same with 4,000.
+/// As [`thousand`], with 4,000 virtual servers.
 pub(crate) fn four_thousand(subject: &Subject) -> Result<Vec<f64>, LabError> {
     large(subject, 4000)
 }
 
-/// From the start of the program to the whole table; from SIGHUP until one changed weight is in
-/// the kernel; memory for each real server, beyond what the program needs for one.
+/// Measures the time from the start until the table is complete, the time from SIGHUP until one changed weight is in
+/// the kernel, and the memory per real server above the baseline.
 fn large(subject: &Subject, count: usize) -> Result<Vec<f64>, LabError> {
     let little = memory(subject)?;
     let mut farm = Farm::director_only()?;
     let mut kernel = open(&farm)?;
     let last = farm.start(subject, &config(count, 1), &["-C"])?.started();
     wait(&mut kernel, count, 1)?;
-    // The last one is there: are all? A server may be ahead of others. Counting takes its time,
-    // which is not the program's.
+    // The last destination exists, but others may still be missing. The time for counting them is not the program's.
     let begin = Instant::now();
     let mut at = farm.now();
     while destinations(&farm) < count * REALS {
@@ -57,7 +56,7 @@ fn large(subject: &Subject, count: usize) -> Result<Vec<f64>, LabError> {
         at = farm.now();
     }
     let started = seconds(at - last);
-    // Whatever is done after the start is over, as it was for `little`.
+    // Wait for the end of the startup work, as for the baseline.
     settle(&farm)?;
     let used: f64 = farm.daemon().tree().into_iter().map(pss).sum();
     let begin = Instant::now();
@@ -67,7 +66,7 @@ fn large(subject: &Subject, count: usize) -> Result<Vec<f64>, LabError> {
     Ok(vec![started, reloaded, (used - little) / (count * REALS) as f64])
 }
 
-/// What the program needs for one virtual server with one real server.
+/// The baseline: the memory for one virtual server.
 fn memory(subject: &Subject) -> Result<f64, LabError> {
     let mut farm = Farm::director_only()?;
     let mut kernel = open(&farm)?;
@@ -99,7 +98,7 @@ fn config(count: usize, weight: usize) -> String {
     config
 }
 
-/// In ascending order: who sorts has the same last one as who does not.
+/// Addresses ascend, so the last service is the same whether or not the program sorts them.
 fn service(number: usize) -> SocketAddr {
     let host = u8::try_from(number / 100 + 1).unwrap_or(u8::MAX);
     let port = u16::try_from(10_000 + number % 100).unwrap_or(u16::MAX);
@@ -146,15 +145,15 @@ fn settle(farm: &Farm) -> Result<(), LabError> {
     Err(late("idle after startup"))
 }
 
-/// Ports on which real servers of the checks are; each has [`HOSTS`] addresses.
+/// The number of ports of the checked real servers. Each port has [`HOSTS`] addresses.
 const PORTS: u16 = 50;
 
-/// Addresses of the real servers of the checks.
+/// The number of addresses of the checked real servers.
 const HOSTS: u16 = 100;
 
-/// 5,000 TCP checks. A second apart is more than the emulated machine can do, so what is told is
-/// the CPU time for 1,000 checks and how many were done in a second; ten seconds apart it can, and
-/// the CPU time of ten seconds and how much later than ten seconds a check came are told.
+/// 5,000 TCP checks. At an interval of one second the emulated machine is saturated, so this reports the CPU time per
+/// 1,000 checks and the checks per second. At ten seconds it keeps up, so this reports the CPU time per interval and
+/// the delay of checks.
 pub(crate) fn checks(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let busy = looks(subject, 1, Duration::from_secs(20))?;
     let easy = looks(subject, 10, Duration::from_secs(30))?;
@@ -164,11 +163,11 @@ pub(crate) fn checks(subject: &Subject) -> Result<Vec<f64>, LabError> {
 struct Probes {
     count: f64,
     cpu: f64,
-    /// The worst of a hundred: how much longer than the interval two looks at a server were apart.
+    /// The 99th percentile of the delay of a check beyond its interval.
     late: f64,
 }
 
-/// What the program did for `time`, with all checks under way.
+/// Measures the program for `time`, once all checks are running.
 fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, LabError> {
     let mut farm = Farm::director_only()?;
     farm.director().command("ip route add local 203.0.113.0/24 dev lo")?;
@@ -199,7 +198,7 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, Lab
         config.push_str("}\n");
     }
     farm.start(subject, &config, &["-C"])?;
-    // Every server was looked at twice.
+    // Wait until every server has been checked twice.
     let mut seen: HashMap<SocketAddr, Instant> = HashMap::new();
     let all = usize::from(PORTS * HOSTS);
     let mut total = 0;
@@ -230,7 +229,7 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, Lab
     Ok(Probes { count, cpu, late: worst(common) })
 }
 
-/// Takes the connections that have come, and tells to whom and when.
+/// Accepts pending connections, and reports the local address and time of each.
 fn accept(listeners: &[TcpListener], mut told: impl FnMut(SocketAddr, Instant)) {
     let mut fds: Vec<PollFd<'_>> =
         listeners.iter().map(|it| PollFd::new(it.as_fd(), PollFlags::POLLIN)).collect();

@@ -13,7 +13,7 @@ use crate::table::{self, Goal, Row, Unit, median, percentile, seconds, worst};
 
 const LIMIT: Duration = Duration::from_secs(15);
 const TIME: Duration = Duration::from_secs(10);
-/// Requests a second: of the API, and of the proxy.
+/// Requests per second to the API and to the proxy.
 const ASKED: f64 = 1000.0;
 const SERVED: f64 = 1000.0;
 const API: u16 = 9112;
@@ -44,7 +44,7 @@ pub(crate) fn run() -> bool {
     }
 }
 
-/// A master and a proxy on one node, first alone, then with clients of the API.
+/// Measures a master and a proxy on one node, first without and then with API clients.
 fn measure() -> Result<[[f64; 4]; 2], LabError> {
     let vrrp = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
     let proxy = vrrp.proxy()?;
@@ -64,7 +64,7 @@ fn measure() -> Result<[[f64; 4]; 2], LabError> {
     let lab = cluster.lab();
     lab.wait_advert(1, lab.now(), LIMIT, |it| it.priority == 150)
         .ok_or_else(|| late("n1 becomes master"))?;
-    // What is asked first starts processes and fills caches.
+    // Warm up: the first requests start processes and fill caches.
     lab.node(1).run(|| send(API, "/v1/status", ASKED, Duration::from_secs(1)))?;
     Ok([observe(lab, false)?, observe(lab, true)?])
 }

@@ -36,7 +36,7 @@ pub(crate) fn cpu(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let started = lab.now();
     lab.start_with(1, subject, &text(150), &[])?;
     lab.start_with(2, subject, &text(100), &[])?;
-    // All are master, and the announcements of the takeover are over (5 s).
+    // Wait until all instances are master and their announcements are over (5 s).
     lab.changes()
         .wait(LIMIT, |changes| {
             let held = changes.iter().filter(|it| it.node == "n1" && it.added && it.at > started);
@@ -47,7 +47,7 @@ pub(crate) fn cpu(subject: &Subject) -> Result<Vec<f64>, LabError> {
     Ok(vec![cpu_of_pair(&lab, Duration::from_secs(10))?])
 }
 
-/// The same for one instance with an advertisement a second, for 20 s.
+/// As [`cpu`], for one instance with one advertisement per second, for 20 s.
 pub(crate) fn usual_cpu(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let mut lab = Lab::build(Plan::default())?;
     lab.start(1, subject, &usual(150))?;
@@ -74,7 +74,7 @@ fn run_for(lab: &Lab, time: Duration) -> Result<(), LabError> {
 
 /// CPU time of a process with all its threads, in seconds.
 ///
-/// The scheduler's own account is in nanoseconds; utime and stime count in hundredths of seconds.
+/// It uses `schedstat`, which counts nanoseconds; utime and stime count hundredths of seconds.
 pub(crate) fn cpu_time(pid: i32) -> f64 {
     let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else { return 0.0 };
     tasks
@@ -93,7 +93,7 @@ pub(crate) fn memory(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let started = lab.start_with(1, subject, &config(150), &[])?.started();
     lab.wait_advert(1, started, LIMIT, |it| it.priority == 150)
         .ok_or_else(|| late("n1 becomes master"))?;
-    // Pages that another program on the machine maps too count less: the largest of some samples.
+    // Pages count less while another program maps them too, so take the largest of several samples.
     let mut samples = Vec::new();
     for _ in 0..5 {
         run_for(&lab, Duration::from_secs(1))?;

@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: &[String]) -> bool {
     is_complete
 }
 
-/// What the clients have noticed.
+/// What the clients have observed.
 #[derive(Default)]
 struct Tally {
     broken: AtomicU64,

@@ -19,7 +19,7 @@ use lab::subject::Subject;
 
 use crate::table::{Goal, Row, Unit};
 
-/// Something to measure: one or more numbers, in the order of `rows`.
+/// A benchmark that yields one number for each of its `rows`.
 struct Measure {
     name: &'static str,
     rows: &'static [Row],
@@ -99,7 +99,7 @@ const MEASURES: &[Measure] = &[
     },
 ];
 
-/// Where the kernel has IPVS, when the first argument says `balancing`.
+/// The benchmarks of the `balancing` argument, which need a kernel with IPVS.
 const BALANCING: &[Measure] = &[
     Measure {
         name: "1000",

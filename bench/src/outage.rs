@@ -14,12 +14,12 @@ use crate::table::{median, seconds, worst};
 const VIP: &str = "198.51.100.100";
 const ROUNDS: usize = 5;
 const PULLS: usize = 50;
-/// Fewer pulls if they take longer.
+/// The cable benchmark stops early after this time.
 const TIME_BUDGET: Duration = Duration::from_secs(240);
 const LIMIT: Duration = Duration::from_secs(15);
-/// 4,000 echoes a second.
+/// 4,000 pings per second.
 const PACE: Duration = Duration::from_micros(250);
-/// Fewer, where tenths of a second are measured.
+/// A longer interval, for outages of tenths of a second.
 const METER: Duration = Duration::from_millis(1);
 
 /// Version 3, an advertisement a second.
@@ -48,14 +48,14 @@ fn pair(subject: &Subject) -> Result<Lab, LabError> {
     Ok(lab)
 }
 
-/// The longest time between two answers around SIGTERM to the master; the median.
+/// The median over all rounds of the longest gap between ping replies when the master gets SIGTERM.
 pub(crate) fn planned_stop(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let mut outages = Vec::new();
     for _ in 0..ROUNDS {
         let lab = pair(subject)?;
         let meter = lab.meter(vip(), PACE)?;
         meter.wait_answer(lab.now(), LIMIT).ok_or_else(|| late("the VIP answers"))?;
-        // Let the meter run before it counts.
+        // Let the meter warm up.
         let settled = lab.now() + Duration::from_millis(500);
         meter.wait_answer(settled, LIMIT).ok_or_else(|| late("the VIP answers"))?;
         let stopping = lab.now();
@@ -63,7 +63,7 @@ pub(crate) fn planned_stop(subject: &Subject) -> Result<Vec<f64>, LabError> {
         let taken = lab
             .wait_address(2, vip(), true, stopping, LIMIT)
             .ok_or_else(|| late("n2 takes over"))?;
-        // Long enough for everything that belongs to the stop.
+        // Wait long enough to include every effect of the stop.
         let after = taken.max(lab.now()) + Duration::from_secs(1);
         meter.wait_answer(after, LIMIT).ok_or_else(|| late("the VIP answers again"))?;
         outages.push(seconds(meter.outage_since(stopping).longest));
@@ -71,12 +71,12 @@ pub(crate) fn planned_stop(subject: &Subject) -> Result<Vec<f64>, LabError> {
     Ok(vec![median(&outages)])
 }
 
-/// An advertisement a second, as in most files, and nothing about BFD.
+/// A typical configuration: one advertisement per second, and no BFD.
 pub(crate) fn usual(priority: u8) -> String {
     config(priority).replace("  version 3\n", "").replace("  advert_int 1\n", "")
 }
 
-/// The longest time between two answers when the master's cable is pulled, with `fast_takeover on`; median and worst.
+/// The median and the worst gap between ping replies when the master's cable is pulled, with `fast_takeover on`.
 pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     // Each pull moves the VIP, and the next one takes the other cable.
     let lines = "  nopreempt\n  @standfast fast_takeover on\n  priority";
@@ -91,11 +91,11 @@ pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let begin = Instant::now();
     let mut outages = Vec::new();
     while outages.len() < PULLS && begin.elapsed() < TIME_BUDGET {
-        // Time for the backup to hear the master.
+        // Let the backup receive the master's adverts.
         let adverts = || (lab.adverts(master, back).len() >= 4).then_some(());
         wait_until(LIMIT, adverts).ok_or_else(|| late("the master advertises"))?;
         let meter = lab.meter(vip(), METER)?;
-        // Not always right after an advertisement.
+        // Vary the time since the last advertisement.
         let moment = lab.now() + Duration::from_millis(outages.len() as u64 * 370 % 1000);
         meter.wait_answer(moment, LIMIT).ok_or_else(|| late("the VIP answers"))?;
         let pulled = lab.pull(master, 0)?;
@@ -109,7 +109,7 @@ pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     Ok(vec![median(&outages), worst(&outages)])
 }
 
-/// Echoes lost, and how often the VIP appeared on n2, when n1's VRRP process is killed; the worst.
+/// The lost pings and the failovers to n2 when n1's VRRP process is killed, in the worst round.
 pub(crate) fn kill(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let (mut losses, mut moves) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
@@ -122,7 +122,7 @@ pub(crate) fn kill(subject: &Subject) -> Result<Vec<f64>, LabError> {
             lab.daemon(1).roles().first().copied().ok_or_else(|| late("the VRRP process"))?;
         send(Pid::from_raw(role), Signal::SIGKILL)
             .map_err(|errno| LabError::Io { what: "kill".into(), source: errno.into() })?;
-        // Keepalived needs up to 1.2 s for a new process, and that one its master-down interval.
+        // Keepalived needs up to 1.2 s to start a new process, which then waits for its master-down interval.
         let end = killed + Duration::from_secs(6);
         meter.wait_answer(end, LIMIT).ok_or_else(|| late("the VIP answers again"))?;
         let last = meter.sent();

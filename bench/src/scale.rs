@@ -58,7 +58,7 @@ fn spread() -> impl Iterator<Item = String> {
     (1..ADDRESSES).map(move |number| {
         let (link, host) = (number / each, number % each + 4);
         let network = if link == 0 { "198.51.100" } else { "203.0.113" };
-        // The one that is advertised is among those of the first link.
+        // The advertised address is among those of the first link.
         let host = if (link, host) == (0, 100) { 4 } else { host };
         format!("{network}.{host}/32 dev eth{link}")
     })
@@ -69,7 +69,7 @@ fn single() -> impl Iterator<Item = String> {
     (1..ADDRESSES).map(|number| format!("2001:db8:0:f::{number:x}/128 dev eth0"))
 }
 
-/// All addresses but the first are not advertised, so that the packet stays small.
+/// Only the first address is advertised, so that the packet stays small.
 fn instance(first: &str, excluded: impl Iterator<Item = String>) -> String {
     let mut config = format!(
         "global_defs {{\n  vrrp_garp_master_repeat 1\n}}\nvrrp_instance A {{\n  interface eth0\n  \
@@ -87,8 +87,8 @@ const BATCH: [Row; 2] = [
     Row::new("4,999 addresses, IPv6, one link", Unit::Time, Goal::Ratio(1.0)),
 ];
 
-/// How long the addresses of a takeover take until all are in the kernel, and how long `ip -batch` needs
-/// for the same. `false`: something could not be measured.
+/// Compares the time until all addresses of a takeover are in the kernel with the time that `ip -batch` needs. Returns
+/// `false` if something could not be measured.
 pub(crate) fn batch() -> bool {
     table::head("ip -batch", "standfast");
     let rows = [
@@ -108,7 +108,7 @@ pub(crate) fn batch() -> bool {
     complete
 }
 
-/// The medians of `times` turns.
+/// The median times of `ip -batch` and of Standfast over `times` runs.
 fn beside_ip(
     first: &str,
     addresses: fn() -> Vec<String>,
@@ -146,9 +146,9 @@ fn takeover(subject: &Subject, config: &str, links: usize) -> Result<f64, LabErr
     Ok(seconds(held.max(announced).saturating_sub(first)))
 }
 
-/// When the `count`th different virtual address appeared on n1.
+/// The time at which the `count`th distinct virtual address appeared on n1.
 ///
-/// The kernel may tell of an IPv6 address twice: when it is added and when it may be used.
+/// The kernel may report an IPv6 address twice: when it is added and when it becomes usable.
 fn last_address(lab: &Lab, started: Duration, count: usize) -> Result<Duration, LabError> {
     let (mut seen, mut read) = (HashSet::new(), 0);
     lab.changes()

@@ -2,25 +2,22 @@
 
 use std::time::Duration;
 
-/// A row of the table.
 pub(crate) struct Row {
     title: &'static str,
     unit: Unit,
     goal: Goal,
 }
 
-/// What the numbers of a row are.
+/// The unit of a row's values.
 #[derive(Clone, Copy)]
 pub(crate) enum Unit {
     /// Seconds.
     Time,
-    /// Bytes.
     Bytes,
-    /// A plain number.
     Count,
 }
 
-/// What Standfast shall reach.
+/// The target for Standfast.
 #[derive(Clone, Copy)]
 pub(crate) enum Goal {
     /// At most this, in the row's unit.
@@ -37,7 +34,7 @@ impl Row {
     }
 }
 
-/// `theirs`: the program that `ours` is compared with, or what it does otherwise.
+/// Prints the column titles. `theirs` is the baseline that `ours` is compared with.
 pub(crate) fn head(theirs: &str, ours: &str) {
     println!("{:<33} {theirs:>10} {ours:>10} {:>6} {:>9} ", "", "ratio", "target");
 }
@@ -91,24 +88,23 @@ fn with_commas(number: u64) -> String {
     }
 }
 
-/// The median; 0 of nothing.
+/// The median, or 0 without values.
 pub(crate) fn median(values: &[f64]) -> f64 {
     percentile(values, 50)
 }
 
-/// The value that `percent` of all values do not exceed; 0 of nothing.
+/// The value that `percent` of all values do not exceed, or 0 without values.
 pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() * percent / 100).copied().unwrap_or_default()
 }
 
-/// The largest; 0 of nothing.
+/// The largest value, or 0 without values.
 pub(crate) fn worst(values: &[f64]) -> f64 {
     values.iter().copied().fold(0.0, f64::max)
 }
 
-/// Seconds as a number.
 pub(crate) fn seconds(time: Duration) -> f64 {
     time.as_secs_f64()
 }

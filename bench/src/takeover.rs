@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// Version 3, RFC 9568 section 6.1, priority 100 and 1 cs: 3 × 10 ms + (256 − 100) × 10 ms / 256.
 const IDEAL: f64 = 0.03 + 156.0 * 0.01 / 256.0;
 
-/// Nothing else runs.
+/// Measures on an idle machine.
 pub(crate) fn idle(subject: &Subject) -> Result<Vec<f64>, LabError> {
     measure(subject, "")
 }
@@ -36,8 +36,8 @@ fn config(priority: u8, global: &str) -> String {
     )
 }
 
-/// Freezes the master's VRRP process; the capture in the switch tells from its last
-/// advertisement to the successor's first one.
+/// Suspends the master's VRRP process, and measures the time from its last advertisement to the successor's first in
+/// the switch's capture.
 fn measure(subject: &Subject, global: &str) -> Result<Vec<f64>, LabError> {
     let mut lab = Lab::build(Plan::default())?;
     let started = lab.now();
@@ -46,7 +46,7 @@ fn measure(subject: &Subject, global: &str) -> Result<Vec<f64>, LabError> {
     advert(&lab, 1, started, "n1 becomes master")?;
     let mut beyond = Vec::new();
     for _ in 0..ROUNDS {
-        // n1 alone on the air, for a while.
+        // Wait until only n1 has advertised for a while.
         calm(&lab)?;
         let role =
             lab.daemon(1).roles().first().copied().ok_or_else(|| late("the VRRP process"))?;

@@ -218,7 +218,7 @@ fn certs(trial: &mut Trial<'_>) -> Result<()> {
     let size = trial.size;
     let (template, key) =
         (CertificateDer::from_pem_file("site.crt")?, fs::read_to_string("site.key")?);
-    // Another name of the same length spoils only the signature, which a server does not verify.
+    // Replacing the name with one of the same length invalidates only the signature, which a server does not verify.
     let pem = |name: usize| {
         let mut der = template.to_vec();
         while let Some(start) = der.windows(HOST.len()).position(|it| it == HOST.as_bytes()) {
@@ -362,7 +362,7 @@ fn reload(trial: &mut Trial<'_>) -> Result<()> {
         Config { rules: &rule(&format!("query -m str {query}")), ..HTTP }.to_string() + &frontends
     };
     let proxy = trial.start(config("old"), &["-W"])?;
-    // HAProxy's master does not report from when it accepts signals.
+    // HAProxy's master does not report when it starts to accept signals.
     thread::sleep(Duration::from_millis(500));
     let (new, start) = (config("new"), Instant::now());
     proxy.reload(&new)?;

@@ -23,7 +23,7 @@ pub(super) struct Connection {
     head: String,
 }
 
-/// Who sends a WebSocket frame.
+/// The sender of a WebSocket frame.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Sender {
     Client,

@@ -1,10 +1,9 @@
 //! Seeded, reproducible random numbers (SplitMix64).
 
-/// The numbers of one seed.
+/// A random number generator.
 pub struct Dice(u64);
 
 impl Dice {
-    /// The sequence of this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -20,7 +19,7 @@ impl Dice {
         usize::try_from(mixed).expect("below `end`")
     }
 
-    /// One of these.
+    /// A random element of `from`.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())]
     }

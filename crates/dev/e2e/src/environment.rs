@@ -33,7 +33,7 @@ const KEPT: [&str; 13] = [
 
 const FIXED: [(&str, &str); 5] = [
     (MARK, "1"),
-    // Empty in the enclosure, so no program finds a user's settings.
+    // Empty in the sandbox, so no program finds a user's settings.
     ("HOME", "/run"),
     ("LC_ALL", "C.UTF-8"),
     ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
@@ -43,12 +43,8 @@ const FIXED: [(&str, &str); 5] = [
 /// The soft limit on open files, if the hard limit allows it.
 const OPEN_FILES: u64 = 16_384;
 
-/// Restarts the program in a fixed environment and in an enclosure ([`lab::enter`]), and starts the
-/// heartbeat there. Call it at the start of `main`, before any thread exists.
-///
-/// # Errors
-///
-/// When the program cannot be restarted, or the kernel refuses the namespaces.
+/// Restarts the program in a fixed environment and in a sandbox ([`lab::enter`]), and starts the heartbeat there. Call
+/// it at the start of `main`, before any thread exists.
 pub fn enter() -> Outcome {
     if env::var_os(MARK).is_none() {
         restart()?;

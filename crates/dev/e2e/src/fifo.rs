@@ -8,16 +8,16 @@ use lab::Namespace;
 use lab::journal::Journal;
 use nix::sys::stat::Mode;
 
-/// A FIFO that is made before the daemon starts.
+/// A FIFO that is created before the daemon starts.
 pub struct Fifo {
     /// The lines that were written to it so far.
     pub lines: Journal<String>,
-    /// Keeps the reader from an end of file until this is dropped and the daemon has closed its end.
+    /// Prevents EOF at the reader until this is dropped and the daemon has closed its end.
     _writer: File,
 }
 
 impl Fifo {
-    /// Makes the FIFO `path` on `machine`, and starts to read it.
+    /// Creates the FIFO `path` on `machine` and starts reading it.
     ///
     /// # Panics
     ///

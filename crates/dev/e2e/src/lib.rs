@@ -29,49 +29,28 @@ pub use runner::{Group, Test, arguments, attach_log, catch, lacks_root, run, run
 /// The result of a test, or of a step of one.
 pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Standfast, called `keepalived`.
-///
-/// # Errors
-///
-/// When it is not built.
+/// Standfast, invoked as `keepalived`.
 pub fn standfast() -> Outcome<Subject> {
     let missing = "Standfast is not built: run `cargo build -p standfast`, or set STANDFAST_BIN";
     Ok(Subject::standfast().ok_or(missing)?)
 }
 
-/// Keepalived.
-///
-/// # Errors
-///
-/// When it is not installed.
 pub fn keepalived() -> Outcome<Subject> {
     Ok(Subject::keepalived().ok_or(LabError::NotInstalled("Keepalived"))?)
 }
 
 /// The VRRP daemon of this [`Mode`]: Standfast by default, Keepalived in a comparison.
-///
-/// # Errors
-///
-/// When it is missing.
 pub fn daemon() -> Outcome<Subject> {
     if Mode::current() == Mode::Standfast { standfast() } else { keepalived() }
 }
 
 /// The proxy program of this [`Mode`]: Standfast by default, HAProxy in a comparison.
-///
-/// # Errors
-///
-/// When it is missing.
 pub fn proxy_program() -> Outcome<PathBuf> {
     Ok(daemon()?.proxy()?.program)
 }
 
 /// Moves the calling thread, and all that it starts, into a new network that has only a loopback interface.
 /// There every port below the ephemeral range (32768) is free and stays free. Call [`enter`] first.
-///
-/// # Errors
-///
-/// When the kernel refuses the namespace, or `ip` is missing.
 pub fn private_network() -> Outcome {
     unshare(CloneFlags::CLONE_NEWNET)
         .map_err(|errno| format!("cannot make a network namespace: {errno}"))?;

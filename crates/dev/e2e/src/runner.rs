@@ -16,7 +16,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::Outcome;
 
-/// A test that takes longer hangs. Its processes end with the enclosure.
+/// A test that takes longer is considered hung. Its processes are killed when the sandbox exits.
 const TIMEOUT: Duration = Duration::from_secs(400);
 
 const NEEDS_ROOT: &str = "this test needs real root, and CI is set";
@@ -27,7 +27,7 @@ static HAS_GROUP: AtomicBool = AtomicBool::new(false);
 thread_local! {
     /// When the test of this thread started.
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Inside of [`catch`]: the message of the last panic.
+    /// Inside [`catch`]: the message of the last panic.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -62,7 +62,7 @@ impl Test {
         Self { needs_root, ..self }
     }
 
-    /// It runs before the others and alone: it loads the machine, or has timers too short to share it.
+    /// Makes the test run first and alone, because it loads the machine or has timers too short to share it.
     #[must_use]
     pub fn exclusive(self) -> Self {
         Self { is_exclusive: true, ..self }
@@ -101,8 +101,8 @@ impl Test {
     }
 }
 
-/// Runs the group that the first argument names. A process runs only one, because groups differ in their enclosure
-/// and in how many tests can share the machine.
+/// Runs the group that the first argument names. A process runs only one, because groups differ in their sandbox and in
+/// how many tests can share the machine.
 pub fn run_group(groups: &[Group]) -> ExitCode {
     let wanted = env::args().nth(1).unwrap_or_default();
     let Some((_, main)) = groups.iter().find(|(name, _)| *name == wanted) else {
@@ -143,7 +143,7 @@ pub fn run(threads: usize, tests: impl FnOnce() -> Outcome<Vec<Test>>) -> ExitCo
 ///
 /// # Errors
 ///
-/// When it panics: the location and the message.
+/// The location and the message, if `work` panics.
 pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -185,11 +185,11 @@ pub fn stalled() -> Duration {
     heartbeat::stalled(START.get().expect("called on the thread of a test"))
 }
 
-/// Whether a step that needs real root has to be left out.
+/// Whether a step that needs real root has to be skipped.
 ///
 /// # Panics
 ///
-/// When it would be, and `$CI` is set.
+/// If it has to be skipped and `$CI` is set.
 #[must_use]
 #[track_caller]
 pub fn lacks_root() -> bool {

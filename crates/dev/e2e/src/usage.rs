@@ -4,22 +4,21 @@ use std::fs;
 
 use lab::daemon::Daemon;
 
-/// How much more memory a process may use after a soak than when it had just begun, in KiB: buffers
-/// that had not been filled yet.
+/// By how many KiB a process may grow during a soak test, as its buffers are first filled.
 const GROWTH: u64 = 3072;
 
-/// Sockets that a process opens when it first needs them, and keeps.
+/// How many descriptors a process may gain: sockets that it opens on first use and keeps.
 const SPARE: usize = 2;
 
-/// What a process uses.
+/// The resource usage of a process.
 #[derive(Clone, Debug)]
 pub struct Usage {
     descriptors: usize,
-    /// KiB that are in memory and not from a file.
+    /// Resident anonymous memory, in KiB.
     memory: u64,
 }
 
-/// What the parent process and its roles use, in this order.
+/// The usage of the parent process, followed by that of its roles.
 pub fn of(daemon: &Daemon) -> Vec<Usage> {
     [daemon.pid()].into_iter().chain(daemon.roles()).map(process).collect()
 }
@@ -33,7 +32,7 @@ fn process(pid: i32) -> Usage {
     Usage { descriptors, memory: memory.unwrap_or_default() }
 }
 
-/// What has grown from `before` to `after`, each by node and process.
+/// Describes the growth from `before` to `after`, if it exceeds the tolerance. Both are indexed by node and process.
 pub fn growth(before: &[Vec<Usage>], after: &[Vec<Usage>]) -> Option<String> {
     let grown = before.len() != after.len()
         || before.iter().zip(after).any(|(before, after)| {

@@ -9,7 +9,7 @@ use lab::subject::{Ready, Subject};
 use lab::{Lab, LabError, Plan};
 use nix::sys::signal::Signal;
 
-/// Nothing takes longer on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
@@ -47,7 +47,7 @@ fn serve_a_page() -> Result<(), LabError> {
     Ok(())
 }
 
-/// What the client is told by machine `number`.
+/// The page that the client gets from machine `number`.
 fn page(lab: &Lab, number: usize) -> Result<String, LabError> {
     let get = format!(
         "exec 3<>/dev/tcp/198.51.100.{number}/80; printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3; tail -n1 <&3"

@@ -14,10 +14,10 @@ use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Nothing takes longer on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(15);
 const VIP: [u8; 4] = [198, 51, 100, 100];
-/// States in packets.
+/// Values of the State field.
 const ADMIN_DOWN: u8 = 0;
 const UP: u8 = 3;
 
@@ -42,7 +42,7 @@ fn tests() -> Outcome<Vec<Test>> {
     ];
     for other in [standfast.clone(), keepalived.clone(), frr()] {
         let (ours, name) = (standfast.clone(), format!("session_with_{other}"));
-        // It changes to a user of its own.
+        // bfdd switches to its own user.
         let needs_root = other.name == "bfdd";
         tests.push(Test::new(name, move || agree(&ours, &other)).needs_root(needs_root));
     }
@@ -71,7 +71,8 @@ fn frr() -> Subject {
     }
 }
 
-/// A session of machine `number` with the other one over the second link, with its interval in milliseconds.
+/// The configuration of a session from machine `number` to the other one over the second link. `interval` is in
+/// milliseconds.
 fn session(subject: &Subject, number: usize, interval: u32, multiplier: u8) -> String {
     let other = 3 - number;
     if subject.name == "bfdd" {
@@ -110,7 +111,7 @@ fn until<O: Observation>(lab: &Lab, what: &str, probe: impl FnMut() -> O) -> Out
     Ok(wait_for(what, LIMIT, probe).map_err(|late| format!("{late}\n{}", lab.story()))?)
 }
 
-/// Waits until both say that the session is up, with the configured timers.
+/// Waits until both nodes report the session as Up, with the configured timers.
 fn both_up(lab: &Lab, since: Duration) -> Outcome {
     let fast = |bfd: &Bfd| (bfd.state, bfd.min_tx, bfd.multiplier) == (UP, STEADY * 1000, 3);
     for number in [1, 2] {
@@ -140,12 +141,12 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     if (1..=2).any(|number| last(&lab, number, |bfd| bfd.state != UP) > Some(changed)) {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
-    // Nor does an upgrade end it, for which the neighbour is asked to wait two seconds: eight packets.
+    // The session survives an upgrade too. The neighbour is asked to wait two seconds, which is eight packets.
     let upgraded = lab.now();
     lab.node(1).command("/run/lab/standfast upgrade")?;
     told("every 250ms, down after 750ms")?;
     let asked = last(&lab, 1, |bfd| bfd.multiplier == 8).filter(|at| *at > upgraded);
-    // By the usual multiplier the wait is over, and the neighbour's next packet shows its state.
+    // The normal multiplier marks the end of the wait. The neighbour's next packet shows its state.
     let resumed = || last(&lab, 1, |bfd| bfd.multiplier == 3).filter(|at| Some(*at) > asked);
     let resumed = until(&lab, "the usual multiplier is back", resumed)?;
     until(&lab, "n2 sends a packet", || last(&lab, 2, |_| true).filter(|at| *at > resumed))?;
@@ -164,7 +165,7 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     if multipliers.windows(3).any(|it| matches!(it, [8, 3, 8])) {
         return Err(format!("the new process ended the wait early\n{}", lab.story()).into());
     }
-    // After a stop the path has failed for the neighbour, and they find each other again.
+    // A stop looks like a path failure to the neighbour, and the session comes up again after a restart.
     lab.daemon(1).stop(LIMIT).ok_or("it does not end when asked")?;
     if last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some() {
         return Err(format!("the neighbour counts on a node that is gone\n{}", lab.story()).into());
@@ -172,13 +173,13 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     let again = lab.now();
     lab.start(1, ours, &session(ours, 1, STEADY, 3))?;
     both_up(&lab, again)?;
-    // A session that is taken out of the file says that it ends on purpose.
+    // A session that is removed from the file sends AdminDown.
     lab.write(1, &ours.config, &router(100, ""))?;
     lab.daemon(1).reload();
     until(&lab, "n1 ends the session", || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some())
 }
 
-/// For the neighbour it is the same session, and no failure of the path.
+/// For the neighbour, a changed source address is the same session and not a path failure.
 fn change_source(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     let path = |number| session(ours, number, 10, 200);
@@ -194,8 +195,8 @@ fn change_source(ours: &Subject) -> Outcome {
     Ok(())
 }
 
-/// The master stands still until its session is down, and with that its priority below the backup's, which has taken
-/// over. It must not depose that one with the priority that it had.
+/// The master is suspended until its session is down, which lowers its priority below that of the backup, which has
+/// taken over. After it resumes, it must not preempt with its old priority.
 fn stand_still(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     for (number, priority, weight) in [(1, 110, -20), (2, 100, -1)] {
@@ -214,7 +215,7 @@ fn stand_still(ours: &Subject) -> Outcome {
         lab.daemon(1).tree().into_iter().try_for_each(|pid| kill(Pid::from_raw(pid), signal))
     };
     told(1, "Entering Up state", Duration::ZERO)?;
-    // Right after a packet of the session, so that adverts are the first to wait.
+    // Suspend it right after a BFD packet, so that adverts are first in its queue.
     for _ in 0..2 {
         let since = lab.now();
         let packet = || last(&lab, 2, |bfd| bfd.min_tx == 900_000).filter(|at| *at > since);
@@ -225,8 +226,8 @@ fn stand_still(ours: &Subject) -> Outcome {
     let down = told(2, "(path) Entering Down state", stopped);
     signal_all(Signal::SIGCONT)?;
     down?;
-    // The first node stays MASTER if its session is back soon; else it yields, and preempts later. Either way its adverts go on
-    // when the second one has yielded: after an interval, not after three.
+    // The first node stays MASTER if its session recovers soon; otherwise it yields and preempts later. Either way it
+    // resumes its adverts one interval after the second node has yielded, not three.
     let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
     let later = yielded + Duration::from_millis(200);
     let advert = || lab.adverts(1, later).iter().find(|(_, it)| it.priority > 1).map(|(at, _)| *at);
@@ -236,7 +237,7 @@ fn stand_still(ours: &Subject) -> Outcome {
     Ok(())
 }
 
-/// After a standstill no session expires whose packets wait to be read.
+/// After a stall, sessions whose packets are waiting to be read do not expire.
 fn read_many(ours: &Subject) -> Outcome {
     const HOSTS: usize = 12;
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
@@ -283,7 +284,7 @@ fn read_many(ours: &Subject) -> Outcome {
 fn cut(first: &Subject, second: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[first, second])?;
     let tracks = "track_bfd {\n    path\n  }";
-    // So that the time is the programs' and not that of others who want the processor.
+    // Real-time priority keeps other processes from distorting the measured time.
     let head = "global_defs {\n  vrrp_rt_priority 50\n  bfd_rt_priority 50\n}\n";
     let conf = |subject, number, router: &str| {
         format!("{head}{}{router}", session(subject, number, STEADY, 3))
@@ -292,12 +293,12 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     lab.start(2, second, &conf(second, 2, &router(253, "")))?;
     both_up(&lab, Duration::ZERO)?;
     let vip = VIP.into();
-    // The second machine has heard the first one, or else its own time would decide.
+    // The second machine must have received adverts, or its startup timer would decide.
     let heard = || {
         lab.adverts(1, Duration::ZERO).iter().filter(|(_, it)| it.priority == 254).nth(9).map(drop)
     };
     until(&lab, "n1 sends ten adverts", heard)?;
-    // Nothing comes from the second machine any more, while the first one keeps its carrier.
+    // The first machine stops receiving from the second, but keeps its carrier.
     let cut = lab.pull(2, 1)?;
     let farewell = lab.wait_advert(1, cut, LIMIT, |it| it.priority == 0);
     let (farewell, _) = farewell.ok_or_else(|| lab.story())?;
@@ -317,8 +318,8 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     Ok(())
 }
 
-/// The kernel takes longer to remove the interfaces than a backup waits for a master that it watches, and longer
-/// than the neighbour of a `bfd_instance` waits.
+/// Removing the interfaces takes the kernel longer than the detection time of both `fast_takeover` and the
+/// `bfd_instance`.
 fn replace_vmacs(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     let watched = |priority| router(priority, "fast_takeover on").replace("int 0.2", "int 0.4");
@@ -353,7 +354,7 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
     Ok(())
 }
 
-/// A new MASTER that lost its session over its addresses would enter FAULT, again and again.
+/// If adding many addresses made a new MASTER lose its session, it would enter FAULT repeatedly.
 fn take_many(ours: &Subject) -> Outcome {
     let addresses: Vec<_> = (1..=40).map(|it| format!("2001:db8:5::{it}")).collect();
     let addresses = addresses.join("\n");
@@ -361,7 +362,7 @@ fn take_many(ours: &Subject) -> Outcome {
     asks_to_wait(ours, &router(100, &lines))
 }
 
-/// So would many instances that change their state together, with few addresses.
+/// The same risk exists for many instances with few addresses that change state together.
 fn change_many(ours: &Subject) -> Outcome {
     let instance = |number: u8| {
         router(100, "track_bfd {\npath\n}")
@@ -372,7 +373,7 @@ fn change_many(ours: &Subject) -> Outcome {
     asks_to_wait(ours, &(100..170).map(instance).collect::<String>())
 }
 
-/// When the session that these routers track has come up, the multiplier is higher for a moment.
+/// Checks that the multiplier is raised briefly after the session that these routers track has come up.
 fn asks_to_wait(ours: &Subject, routers: &str) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     let path = |number| session(ours, number, 10, 100);

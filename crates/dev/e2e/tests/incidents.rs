@@ -15,7 +15,7 @@ pub(crate) fn main() -> ExitCode {
     // They wait most of the time.
     e2e::run(7, || {
         let ours = e2e::standfast()?;
-        // Those of the proxy, which are listed last, take longest.
+        // The proxy's incidents are listed last and take longest.
         let incidents = ALL.into_iter().rev().filter(|it| !it.answers.is_empty());
         let tests = incidents.map(|it| {
             let ours = ours.clone();
@@ -34,7 +34,8 @@ fn play(scenario: &Scenario, subject: &Subject) -> Result<(), String> {
     if scenario.name == "descriptors" { answers_again(&cluster) } else { Ok(()) }
 }
 
-/// People take their time between two questions. The clients that wait must not get the descriptor that is kept for them.
+/// An operator pauses between two commands. Meanwhile, waiting clients must not get the descriptor that is reserved for
+/// the commands.
 fn answers_again(cluster: &Cluster) -> Result<(), String> {
     for _ in 0..2 {
         // The proxy tries to accept ten times a second.

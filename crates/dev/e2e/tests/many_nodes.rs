@@ -19,13 +19,13 @@ use nix::unistd::Pid;
 
 const PAGE: &str = include_str!("../../../../docs/many-nodes.md");
 
-/// The machine that is the router, with the address that the page gives it.
+/// The number of the router's machine. It gets the address from the documentation page.
 const ROUTER: usize = 4;
 const NODES: [usize; 3] = [1, 2, 3];
-/// The service, as on the page.
+/// The service addresses from the documentation page.
 const ADDRESSES: [&str; 2] = ["203.0.113.80", "2001:db8:80::80"];
 const PORT: u16 = 5300;
-/// An answer from the next machine takes far less, however busy this one is.
+/// The response timeout. A response from the next machine takes far less, even under load.
 const ANSWER: Duration = Duration::from_secs(1);
 
 pub(crate) fn main() -> ExitCode {
@@ -44,10 +44,10 @@ fn on_page(heading: &str) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// A program of FRR, as Debian starts it, but in the foreground.
+/// An FRR daemon, started as on Debian but in the foreground.
 fn frr(name: &str) -> Subject {
     let config = format!("/run/frr/{name}.conf");
-    // As the page advises: without it a router has no route of IPv6 for a moment whenever its paths change.
+    // As the page advises. Without it, a router briefly has no IPv6 route whenever its paths change.
     let replaces = (name == "zebra").then_some("--v6-rr-semantics");
     let arguments = ["-A", "127.0.0.1", "-f", &config].into_iter().chain(replaces);
     Subject {
@@ -58,7 +58,7 @@ fn frr(name: &str) -> Subject {
     }
 }
 
-/// The routers' programs on a machine, with what the page says for `bgpd`.
+/// Starts FRR on a machine, with `config` for `bgpd`.
 fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabError> {
     cluster.node(number).command("install -d -o frr -g frr /run/frr")?;
     for (name, config) in [("zebra", ""), ("bfdd", ""), ("bgpd", config)] {
@@ -67,7 +67,7 @@ fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabEr
     Ok(())
 }
 
-/// Everything that a node has.
+/// Starts FRR, Standfast and the service on a node.
 fn add_node(cluster: &mut Cluster, number: usize, ours: &Subject) -> Result<(), LabError> {
     let own = format!("router-id 198.51.100.{number}");
     route(
@@ -84,7 +84,7 @@ fn add_node(cluster: &mut Cluster, number: usize, ours: &Subject) -> Result<(), 
     serve(cluster.node(number))
 }
 
-/// A service that says who it is, on the addresses that a node has even before it is announced.
+/// Starts a service that responds with the node's name. The node has the addresses even before they are announced.
 fn serve(machine: &Namespace) -> Result<(), LabError> {
     let name = machine.name().to_owned();
     let served = machine.run(move || {
@@ -101,7 +101,7 @@ fn serve(machine: &Namespace) -> Result<(), LabError> {
             });
             thread::spawn(move || {
                 for mut client in streams.incoming().flatten() {
-                    // A connection that began elsewhere goes no further.
+                    // Time out on a connection that was rerouted.
                     let _ = client.set_read_timeout(Some(ANSWER));
                     let mut question = [0; 1];
                     let _ = client.read_exact(&mut question);
@@ -114,7 +114,7 @@ fn serve(machine: &Namespace) -> Result<(), LabError> {
     served.map_err(|source| LabError::Io { what: "serve".into(), source })
 }
 
-/// Asks with one datagram, each time from another port.
+/// Sends one datagram from a new port and returns the response.
 fn ask(server: SocketAddr) -> Result<String, String> {
     let answer = || {
         let any: SocketAddr =
@@ -135,7 +135,7 @@ fn ask(server: SocketAddr) -> Result<String, String> {
     answer().map_err(|error: std::io::Error| error.to_string())
 }
 
-/// Asks over a connection of its own.
+/// Sends a request over a new connection and returns the response.
 fn connect(server: SocketAddr) -> Result<String, String> {
     let answer = || {
         let mut stream = TcpStream::connect_timeout(&server, ANSWER)?;
@@ -148,7 +148,7 @@ fn connect(server: SocketAddr) -> Result<String, String> {
     answer().map_err(|error: std::io::Error| error.to_string())
 }
 
-/// Clients that ask without a pause: by datagrams over both families, and over connections.
+/// Clients that send requests without a pause: UDP over IPv4 and IPv6, and TCP.
 struct Clients([(&'static str, Visitor); 3]);
 
 impl Clients {
@@ -183,7 +183,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Prints what was lost since then, and returns the lost datagrams.
+    /// Prints the losses since `since`, and returns the number of lost datagrams.
     fn tell(&self, what: &str, since: Duration) -> usize {
         let mut lost = 0;
         for (kind, visitor) in &self.0 {
@@ -209,7 +209,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
         "net.ipv6.conf.all.forwarding=1",
         "net.ipv4.fib_multipath_hash_policy=1",
         "net.ipv6.fib_multipath_hash_policy=1",
-        // The client is on the same network here, and would be sent to one of the nodes for good.
+        // The client is on the same network here, so a redirect would pin it to one node.
         "net.ipv4.conf.all.send_redirects=0",
         "net.ipv4.conf.eth0.send_redirects=0",
     ] {
@@ -240,7 +240,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     cluster.run(1, "handover web --undo")?.is(0, &[]);
     clients.wait_only(lab, &NODES)?;
 
-    // The role goes on with what it was: no router hears of it.
+    // The restarted role keeps its state, so no router notices.
     let since = lab.now();
     let daemon = cluster.program(1, "keepalived")?;
     let role = *daemon.roles().first().ok_or_else(|| LabError::Gone("the role".into()))?;
@@ -256,7 +256,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     });
     assert!(!gone, "{}", lab.story());
 
-    // What fails is withdrawn; a node that fails is not asked.
+    // A node that fails its check is withdrawn and gets no requests.
     let since = lab.now();
     lab.write(2, "/run/healthy", "1")?;
     clients.wait_only(lab, &[1, 3])?;
@@ -264,7 +264,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     lab.write(2, "/run/healthy", "0")?;
     clients.wait_only(lab, &NODES)?;
 
-    // Nobody is left who could withdraw anything.
+    // No process is left that could withdraw the route.
     let since = lab.now();
     cluster.program(3, "keepalived")?.kill_tree();
     clients.wait_only(lab, &[1, 2])?;
@@ -283,7 +283,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     }
     clients.wait_only(cluster.lab(), &NODES)?;
 
-    // FRR is away for a moment: what it announces is there when it comes back.
+    // After a restart, FRR announces the addresses again.
     let since = cluster.now();
     cluster.program(3, "bgpd")?.kill_tree();
     clients.wait_only(cluster.lab(), &[1, 2])?;

@@ -32,12 +32,12 @@ const PLAYS: [(&str, Play); 8] = [
 ];
 
 pub(crate) fn main() -> ExitCode {
-    // They wait most of the time.
+    // The tests mostly wait.
     let test = |(name, play): (&str, Play)| Test::new(name, move || play(&e2e::standfast()?));
     e2e::run(4, || Ok(PLAYS.map(test).into()))
 }
 
-/// A program of Net-SNMP that says on its console what it has to say.
+/// A Net-SNMP program that logs to its console.
 fn net_snmp(name: &str, arguments: &[&str]) -> Subject {
     let config = format!("/run/{name}.conf");
     let always = ["-f", "-C", "-On", "-Le", "-c", &config];
@@ -81,7 +81,7 @@ fn walk(cluster: &Cluster, from: &str) -> Outcome<BTreeMap<String, String>> {
     Ok(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
-/// Much of what a file can say of VRRP. Scripts need another user namespace than some tests have.
+/// A configuration with most VRRP features. It has no scripts, which do not run in every user namespace.
 fn config(priority: u8) -> String {
     format!(
         "global_defs {{
@@ -167,13 +167,13 @@ vrrp_instance alone {{
     )
 }
 
-/// What managers saw and heard of a program.
+/// The objects and traps of one program.
 struct Seen {
     objects: BTreeMap<String, String>,
     told: Vec<String>,
 }
 
-/// A program becomes MASTER, yields to another router, and stops.
+/// Records what a program reports while it becomes MASTER, yields to another router, and stops.
 fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
     let mut cluster = Cluster::wired(2, 2, &[subject, other, &snmpd, &snmptrapd])?;
@@ -203,13 +203,13 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")?;
     let lines = cluster.program(1, "snmptrapd")?.log();
     let lines = lines.iter().filter_map(|line| line.text.strip_prefix("told "));
-    // When it was sent is no part of what it says.
+    // Ignore the timestamp.
     let lines = lines.map(|line| line.split('\t').skip(1).collect::<Vec<_>>().join("  "));
     let told = lines.filter(|line| MIBS.iter().any(|mib| line.contains(mib))).collect();
     Ok(Seen { objects, told })
 }
 
-/// Waits until managers are told something.
+/// Waits for a trap that contains `what`.
 fn told(cluster: &Cluster, what: &str) -> Outcome {
     Ok(cluster.wait_line(1, "snmptrapd", what, Duration::ZERO)?)
 }
@@ -220,7 +220,7 @@ fn serves(cluster: &Cluster, name: &str, value: &str) -> Outcome {
     Ok(cluster.until(&format!("{name} is {value}"), has_value)?)
 }
 
-/// Where we differ, by the beginning of the object's name, and why.
+/// The objects in which Standfast differs, by OID prefix, with the reason.
 const DIFFERENCES: [(&str, &str); 10] = [
     (".1.3.6.1.4.1.9586.100.5.1.1.", "the program's name and version"),
     (".1.3.6.1.4.1.9586.100.5.2.3.1.11.", "Keepalived says whether anything is tracked"),
@@ -237,7 +237,8 @@ const DIFFERENCES: [(&str, &str); 10] = [
     (".1.3.6.1.2.1.207.1.2.5.1.12.", "a time"),
 ];
 
-/// Keepalived plays at the same time and is not recorded: object names contain this kernel's interface indexes.
+/// Keepalived runs at the same time instead of being recorded, because object names contain this kernel's interface
+/// indexes.
 fn same_as_keepalived(standfast: &Subject) -> Outcome {
     let keepalived = &e2e::keepalived()?;
     let (ours, theirs) = thread::scope(|scope| {
@@ -251,14 +252,14 @@ fn same_as_keepalived(standfast: &Subject) -> Outcome {
         ours.objects.keys().chain(theirs.objects.keys()).collect();
     for name in names {
         let (our, their) = (ours.objects.get(name), theirs.objects.get(name));
-        // What both do not have, or in another way, still has to be there.
+        // An object with a known difference must still exist in both.
         if our != their && !(is_known(name) && our.is_some() == their.is_some()) {
             wrong += &format!("{name}: {our:?}, Keepalived has {their:?}\n");
         }
     }
     assert!(wrong.is_empty(), "objects differ:\n{wrong}");
     let sorted = |mut told: Vec<String>| {
-        // Keepalived's MIB and the others do not wait for each other.
+        // The order of traps from different MIBs is undefined.
         told.sort();
         told.join("\n")
     };
@@ -271,8 +272,8 @@ fn pretty(ours: &str, theirs: &str) {
     assert!(ours == theirs, "managers are told:\n{ours}\nby Keepalived:\n{theirs}");
 }
 
-/// Nobody is there, then `snmpd` is, is killed, and is there again: said once each time, and the virtual
-/// router notices nothing.
+/// `snmpd` is missing, starts, is killed, and starts again. Each loss is logged once, and the virtual routers are not
+/// affected.
 fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
     let snmpd = snmpd();
     let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd])?;
@@ -297,7 +298,7 @@ fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
     Ok(())
 }
 
-/// More traps at once, and more answers to them, than the connection holds.
+/// More traps at once, and more responses to them, than the socket buffers hold.
 fn many_traps(standfast: &Subject) -> Outcome {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
     let mut cluster = Cluster::wired(1, 1, &[standfast, &snmpd, &snmptrapd])?;
@@ -317,7 +318,7 @@ fn many_traps(standfast: &Subject) -> Outcome {
     serves(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")
 }
 
-/// A machine whose virtual routers have become MASTER, as managers were told.
+/// A machine whose virtual routers have become MASTER and sent their traps.
 fn master(standfast: &Subject) -> Outcome<Cluster> {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
     let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd, &snmptrapd])?;
@@ -328,7 +329,7 @@ fn master(standfast: &Subject) -> Outcome<Cluster> {
     Ok(cluster)
 }
 
-/// The process of a role.
+/// The pid of a role.
 fn role(cluster: &Cluster, name: &str) -> Outcome<Pid> {
     let is_it = |pid: &i32| {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
@@ -338,12 +339,12 @@ fn role(cluster: &Cluster, name: &str) -> Outcome<Pid> {
     Ok(Pid::from_raw(pid.ok_or("there is no such role")?))
 }
 
-/// Waits until the daemon logs something.
+/// Waits until the daemon logs `what`.
 fn logs(cluster: &Cluster, what: &str, since: Duration) -> Outcome {
     Ok(cluster.wait_line(1, "keepalived", what, since)?)
 }
 
-/// As in most upgrades, a new SNMP role is there before the new failover role.
+/// As in most upgrades, the new SNMP role starts before the new failover role.
 fn new_roles(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
     let backups = || -> Outcome<usize> {
@@ -373,7 +374,7 @@ fn hanging(standfast: &Subject) -> Outcome {
     shows("INTEGER: 2")
 }
 
-/// The first answer by the new file has the state from before.
+/// The first response with the new configuration still has the previous state.
 fn slow_reload(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
     let answer_with = |what: &str| {
@@ -396,7 +397,7 @@ fn slow_reload(standfast: &Subject) -> Outcome {
     Ok(())
 }
 
-/// As `killall keepalived` does it, or a service manager.
+/// Signals all processes, as `killall keepalived` or a service manager does.
 fn all_signalled(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
     for pid in cluster.program(1, "keepalived")?.tree() {
@@ -406,7 +407,8 @@ fn all_signalled(standfast: &Subject) -> Outcome {
     told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")
 }
 
-/// The roles get a configuration one after the other. A router in FAULT has no second transition.
+/// The roles receive a configuration one after the other. A router in FAULT makes no second transition that could send
+/// the trap.
 fn new_routers(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
     cluster.node(1).command("ip link set eth1 down")?;

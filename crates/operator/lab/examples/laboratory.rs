@@ -1,6 +1,6 @@
 //! The demo and the lab without Standfast, with Keepalived on both nodes.
 //!
-//! `cargo run -p standfast-lab --example laboratory -- demo` (or `lab`, or `shell n1`).
+//! `cargo run -p standfast-lab --example lab -- demo` (or `lab`, or `shell n1`).
 
 use std::io::{stdin, stdout};
 use std::process::ExitCode;

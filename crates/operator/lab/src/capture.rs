@@ -20,20 +20,19 @@ use crate::journal::Journal;
 use crate::packet::{Packet, parse};
 use crate::{Clock, LabError, Namespace};
 
-/// A frame on its way from a machine into the switch.
+/// A frame that a machine sent to the switch.
 #[derive(Debug, Clone)]
 pub struct Seen {
-    /// When the kernel saw it, on the laboratory's clock.
+    /// The kernel's timestamp, on the lab's clock.
     pub at: Duration,
     /// The machine that sent it.
     pub node: String,
-    /// The number of the link that it came from, from 0.
+    /// The index of the link that it came from, starting at 0.
     pub link: usize,
-    /// The frame.
     pub packet: Packet,
 }
 
-/// One port of the switch, as the capture knows it.
+/// A port of the switch.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
     pub(crate) index: usize,
@@ -41,18 +40,18 @@ pub(crate) struct Port {
     pub(crate) link: usize,
 }
 
-/// The running capture; ends when dropped.
+/// A running capture. It stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Capture {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// `PACKET_OUTGOING`: our own side sent it (linux/if_packet.h).
+/// `PACKET_OUTGOING`: the switch itself sent the frame (linux/if_packet.h).
 const OUTGOING: u8 = 4;
 
 impl Capture {
-    /// Starts to capture in the switch's namespace into `journal`.
+    /// Starts capturing into `journal` in the switch's namespace.
     pub(crate) fn start(
         switch: &Namespace,
         ports: Vec<Port>,
@@ -92,7 +91,7 @@ fn open() -> Result<OwnedFd, Errno> {
         socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?;
     setsockopt(&socket, sockopt::ReceiveTimestampns, &true)?;
     setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))?;
-    // As much as we get: the limit applies without privileges in the first user namespace.
+    // Forcing the size needs privileges in the initial user namespace. Otherwise the system's limit applies.
     let wanted = 64 << 20;
     if setsockopt(&socket, sockopt::RcvBufForce, &wanted).is_err() {
         setsockopt(&socket, sockopt::RcvBuf, &wanted)?;

@@ -14,25 +14,20 @@ use crate::subject::Subject;
 use crate::topology::binds_of;
 use crate::{Lab, LabError, Namespace, Plan, packages};
 
-/// Longer than anything should take that a scenario waits for.
+/// The timeout of every wait in a scenario.
 pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// A laboratory with hosts ([`crate::Namespace::settle`]) and what runs on them. Everything in it ends when
-/// it is dropped.
+/// A lab of hosts ([`crate::Namespace::settle`]) and their programs. Dropping it stops everything.
 #[derive(Debug)]
 pub struct Cluster {
-    // Before the laboratory: the programs live on its machines.
+    // Dropped before the lab, because the programs run on its machines.
     programs: Vec<(usize, Daemon)>,
     lab: Lab,
 }
 
 impl Cluster {
-    /// Builds `nodes` hosts on which these subjects can run, with the packages of `tools/deps lab` if a
-    /// scenario `needs` them. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the laboratory cannot be built.
+    /// Builds `nodes` hosts that can run these subjects, with the packages of `tools/deps lab` if `needs_packages` is
+    /// set. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(
         nodes: usize,
         subjects: &[&Subject],
@@ -42,10 +37,6 @@ impl Cluster {
     }
 
     /// As [`Cluster::build`], with the unpacked packages in this folder.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::build`].
     pub fn with_packages(
         nodes: usize,
         subjects: &[&Subject],
@@ -56,11 +47,7 @@ impl Cluster {
         Self::of(Plan { nodes, links: 1 }, &binds)
     }
 
-    /// As [`Cluster::build`], without packages, and with so many links between all hosts.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::build`].
+    /// As [`Cluster::build`], without packages, and with `links` links between all hosts.
     pub fn wired(nodes: usize, links: usize, subjects: &[&Subject]) -> Result<Self, LabError> {
         Self::of(Plan { nodes, links }, &binds_of(subjects.iter().copied()))
     }
@@ -73,7 +60,6 @@ impl Cluster {
         Ok(Self { programs: Vec::new(), lab })
     }
 
-    /// The machines, the switch, what was captured.
     #[must_use]
     pub fn lab(&self) -> &Lab {
         &self.lab
@@ -106,12 +92,7 @@ impl Cluster {
         self.start(number, &daemon, keepalived_conf).map(drop)
     }
 
-    /// Starts a program on machine `number` and waits until it serves. One that was started there by the
-    /// same name is ended first.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started, or does not serve in time.
+    /// Starts a program on machine `number` and waits until it is ready. Kills an earlier one of the same name first.
     pub fn start(
         &mut self,
         number: usize,
@@ -127,23 +108,14 @@ impl Cluster {
         self.program(number, &subject.called)
     }
 
-    /// Starts a program again, with its file as it stands there now.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::start`], and when it never ran there.
+    /// Restarts a program with the current content of its configuration file.
     pub fn restart(&mut self, number: usize, called: &str) -> Result<&Daemon, LabError> {
         let subject = self.program(number, called)?.subject().clone();
         let config = self.lab.read(number, &subject.config);
         self.start(number, &subject, &config)
     }
 
-    /// Switches machine `number` off: its cable has no carrier, and everything on it ends without a
-    /// farewell. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Powers machine `number` off: its link loses the carrier and all its processes are killed. Returns the time.
     pub fn power_off(&self, number: usize) -> Result<Duration, LabError> {
         let at = self.lab.pull(number, 0)?;
         self.lab.node(number).power_off();
@@ -154,11 +126,7 @@ impl Cluster {
         Ok(at)
     }
 
-    /// Switches it on again: it starts what ran there.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something, or a program does not start.
+    /// Powers machine `number` on and restarts its programs.
     pub fn power_on(&mut self, number: usize) -> Result<(), LabError> {
         self.lab.node(number).boot()?;
         self.lab.plug(number, 0)?;
@@ -166,11 +134,7 @@ impl Cluster {
         programs.iter().try_for_each(|called| self.restart(number, called).map(drop))
     }
 
-    /// A program of machine `number`, running or ended: `keepalived`, `haproxy`.
-    ///
-    /// # Errors
-    ///
-    /// When there is none of this name.
+    /// A running or exited program of machine `number`, such as `keepalived` or `haproxy`.
     pub fn program(&self, number: usize, called: &str) -> Result<&Daemon, LabError> {
         let found = self.on(number).find(|it| it.subject().called == called);
         found.ok_or_else(|| LabError::Gone(format!("{called} on n{number}")))
@@ -186,7 +150,7 @@ impl Cluster {
         Running::start(self, number, arguments)
     }
 
-    /// As [`Cluster::spawn`], and waits for its end.
+    /// As [`Cluster::spawn`], but waits until the command exits.
     pub fn run(&self, number: usize, arguments: &str) -> Result<Ended, LabError> {
         self.spawn(number, arguments)?.end()
     }
@@ -203,11 +167,7 @@ impl Cluster {
         line.map(drop).ok_or_else(|| self.late(&format!("{called} on n{number} logs `{text}`")))
     }
 
-    /// Waits until machine `number` gets `address`, after `since`; tells when.
-    ///
-    /// # Errors
-    ///
-    /// When it does not.
+    /// Waits until machine `number` gets `address` after `since`, and returns the time.
     pub fn wait_holder(
         &self,
         number: usize,
@@ -231,7 +191,7 @@ impl Cluster {
         })
     }
 
-    /// What did not happen, and what the programs said meanwhile.
+    /// A timeout error for the condition `what`, with the logs of all programs.
     #[must_use]
     pub fn late(&self, what: &str) -> LabError {
         LabError::Late { what: what.to_owned() + &self.logs(), limit: LIMIT }

@@ -27,21 +27,13 @@ impl<'a> Running<'a> {
         Ok(Self { cluster, number, file })
     }
 
-    /// Waits until it has printed `text`.
-    ///
-    /// # Errors
-    ///
-    /// When it does not.
+    /// Waits until the command has printed `text`.
     pub fn prints(&self, text: &str) -> Result<(), LabError> {
         let what = format!("the command prints `{text}`");
         self.cluster.until(&what, || contains(self.output(), text)).map(drop)
     }
 
-    /// Waits for its end.
-    ///
-    /// # Errors
-    ///
-    /// When it does not end.
+    /// Waits until the command exits.
     pub fn end(self) -> Result<Ended, LabError> {
         let ended = |output: &str| {
             let (text, status) = output.strip_suffix('\n')?.rsplit_once("exit ")?;
@@ -58,12 +50,11 @@ impl<'a> Running<'a> {
     }
 }
 
-/// A command that has ended.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its exit status.
     pub status: u8,
-    /// Its standard output and error.
+    /// Standard output and standard error.
     pub text: String,
 }
 

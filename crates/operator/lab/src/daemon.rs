@@ -17,15 +17,14 @@ use crate::journal::{Journal, wait_until};
 use crate::subject::{Ready, Subject};
 use crate::{Clock, LabError, Namespace};
 
-/// Where daemons keep what outlives them on machines that have no `/var/lib` of their own.
+/// The state directory of daemons on machines that have no `/var/lib` of their own.
 pub const STATE: &str = "/run/lib";
 
 /// A line that a daemon printed.
 #[derive(Debug, Clone)]
 pub struct LogLine {
-    /// When we read it, on the laboratory's clock.
+    /// When the line was read, on the lab's clock.
     pub at: Duration,
-    /// The line.
     pub text: String,
 }
 
@@ -33,7 +32,7 @@ thread_local! {
     static COLLECTOR: RefCell<Option<Logs>> = const { RefCell::new(None) };
 }
 
-/// The logs of the daemons that a test has started, also of those that have ended. Clones share them.
+/// The logs of all daemons that a test has started, including those that have exited. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Logs(Journal<(String, Journal<LogLine>)>);
 
@@ -66,12 +65,8 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Writes the configuration of `subject` and starts it in `namespace`. Without `options` it gets
-    /// its own.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started; not when it ends at once, which the log tells.
+    /// Writes the configuration of `subject` and starts it in `namespace`. `options` replace [`Subject::options`]. A
+    /// daemon that exits at once is not an error.
     pub fn start(
         namespace: &Namespace,
         subject: &Subject,
@@ -88,7 +83,7 @@ impl Daemon {
             None => command.args(&subject.options),
         };
         command
-            // Ours may be where the machine has folders of its own.
+            // Our working directory may be hidden by the machine's mounts.
             .current_dir("/")
             .env("TMPDIR", "/tmp")
             .envs(subject.environment.iter().map(|(name, value)| (name, value)))
@@ -116,25 +111,24 @@ impl Daemon {
         Ok(Self { subject: subject.clone(), child: Mutex::new(child), log, started, clock })
     }
 
-    /// Which program it is.
     #[must_use]
     pub fn subject(&self) -> &Subject {
         &self.subject
     }
 
-    /// When it was started, on the laboratory's clock.
+    /// The start time, on the lab's clock.
     #[must_use]
     pub fn started(&self) -> Duration {
         self.started
     }
 
-    /// Its process id: the parent of its tree.
+    /// The pid of the parent process.
     #[must_use]
     pub fn pid(&self) -> i32 {
         i32::try_from(self.child().id()).unwrap_or(i32::MAX)
     }
 
-    /// Everything it printed so far.
+    /// All lines printed so far.
     #[must_use]
     pub fn log(&self) -> Vec<LogLine> {
         self.log.entries()
@@ -153,11 +147,7 @@ impl Daemon {
         let _ = kill(Pid::from_raw(self.pid()), signal);
     }
 
-    /// Waits until it serves on `machine`, where it was started.
-    ///
-    /// # Errors
-    ///
-    /// When it ends, or does not serve within `limit`.
+    /// Waits until the daemon is ready on `machine`. Fails if it exits first, or after `limit`.
     pub fn wait_ready(&self, machine: &Namespace, limit: Duration) -> Result<(), LabError> {
         let mut ended = None;
         let ready = wait_until(limit, || {
@@ -167,7 +157,7 @@ impl Daemon {
             if self.running() {
                 return None;
             }
-            // What it said last is in the log a moment later.
+            // Its last lines reach the log a moment after the exit.
             let since = ended.get_or_insert_with(Instant::now);
             (since.elapsed() > Duration::from_millis(100)).then_some(false)
         });
@@ -193,14 +183,14 @@ impl Daemon {
         }
     }
 
-    /// Makes it read its configuration again.
+    /// Sends the reload signal.
     pub fn reload(&self) {
         self.signal(self.subject.reload);
     }
 
-    /// Ends it the planned way; with SIGKILL when it takes longer than `limit`.
+    /// Stops the daemon gracefully, or with SIGKILL after `limit`.
     ///
-    /// Returns the exit status and how long it took; `None` when it had to be killed.
+    /// Returns the exit status and the time taken, or `None` if it had to be killed.
     pub fn stop(&self, limit: Duration) -> Option<(ExitStatus, Duration)> {
         let begin = Instant::now();
         self.signal(self.subject.stop);
@@ -211,7 +201,7 @@ impl Daemon {
         status.map(|status| (status, begin.elapsed()))
     }
 
-    /// Waits until the parent process ends.
+    /// Waits until the parent process exits.
     #[must_use]
     pub fn wait_exit(&self, limit: Duration) -> Option<ExitStatus> {
         wait_until(limit, || self.child().try_wait().ok().flatten())
@@ -223,8 +213,7 @@ impl Daemon {
         matches!(self.child().try_wait(), Ok(None))
     }
 
-    /// The children of the parent process: the roles, without the one of the API and its helper processes,
-    /// which come and go with those who ask.
+    /// The pids of the roles. Excludes the API's role and its helper processes, which are started on demand.
     #[must_use]
     pub fn roles(&self) -> Vec<i32> {
         let parent = self.pid();
@@ -244,8 +233,8 @@ impl Daemon {
             .collect()
     }
 
-    /// Kills the role that is started after `before`, as early as it can. Returns also when the daemon ends
-    /// first, and after `limit`.
+    /// Kills the successor of the role with pid `before` as early as possible. Gives up when the daemon exits, or after
+    /// `limit`.
     pub fn kill_next_role(&self, before: i32, limit: Duration) {
         wait_until(limit, || match self.roles().into_iter().find(|pid| *pid != before) {
             Some(next) => kill(Pid::from_raw(next), Signal::SIGKILL).ok(),
@@ -268,8 +257,7 @@ impl Daemon {
 
     /// Sends SIGKILL to the whole tree and reaps the parent.
     pub fn kill_tree(&self) {
-        // The tree may still grow while we read it: once more until nothing is left, at most
-        // a few times.
+        // The tree may grow while we read it, so repeat a few times until no child is left.
         for _ in 0..5 {
             let tree = self.tree();
             for pid in &tree {
@@ -288,7 +276,7 @@ impl Daemon {
         tail(&self.log, count)
     }
 
-    /// The laboratory's clock, now.
+    /// The current time on the lab's clock.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.clock.now()
@@ -327,7 +315,7 @@ fn read_lines(stream: impl Read + Send + 'static, clock: Clock, log: Journal<Log
     });
 }
 
-/// A line of the process table.
+/// An entry of the process table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: i32,
@@ -343,7 +331,7 @@ pub(crate) fn processes() -> Vec<Process> {
         .filter_map(|entry| {
             let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
             let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
-            // The name in parentheses may hold anything, so look behind the last one.
+            // The name in parentheses may contain any character, so parse after the last parenthesis.
             let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
             let state = fields.next()?.chars().next()?;
             let parent = fields.next()?.parse().ok()?;

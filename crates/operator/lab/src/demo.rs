@@ -23,49 +23,49 @@ const CONFIGS: [&str; 2] = [
     include_str!("../../../../examples/n2/keepalived.conf"),
 ];
 
-/// What Keepalived has in the place of `track_proxy`.
+/// Replaces `track_proxy` in Keepalived's configuration.
 const SCRIPT: [&str; 2] = [
     "vrrp_script chk_haproxy {\n    script \"/usr/bin/killall -0 haproxy\"\n}\n",
     "track_script { chk_haproxy }",
 ];
 
-/// Their haproxy.cfg.
+/// The haproxy.cfg of n1 and n2.
 const PROXY: &str = include_str!("../../../../examples/n1/haproxy.cfg");
 
-/// The web servers' one.
+/// The haproxy.cfg of the web servers.
 pub(crate) const WEB: &str = include_str!("../../../../examples/web/haproxy.cfg");
 
-/// The virtual IP of the files.
+/// The virtual IP in these files.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
 
-/// The instance of the files.
+/// The VRRP instance in these files.
 pub const INSTANCE: &str = "WEB";
 
-/// The client asks a thousand times a second whether the address answers.
+/// The interval between the client's pings.
 const PACE: Duration = Duration::from_millis(1);
 
-/// And for a page after each of these pauses.
+/// The pause between the client's HTTP requests.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// What the client noticed of an event.
+/// The impact of an event on the client.
 #[derive(Debug, Clone, Copy)]
 pub struct Noticed {
-    /// The longest time for which the address did not answer.
+    /// The longest time without a ping reply.
     pub silent: Duration,
-    /// Pages that were asked for in vain.
+    /// The number of failed HTTP requests.
     pub failed: usize,
-    /// The longest time without a page.
+    /// The longest time without an HTTP response.
     pub without: Duration,
 }
 
-/// What the client noticed of each event.
+/// The impact of each event on the client.
 #[derive(Debug, Clone, Copy)]
 pub struct Report {
     /// The master handed over during a download, and took the address back. Only in a group.
     pub handover: Option<Noticed>,
     /// A web server was killed.
     pub server: Noticed,
-    /// The part of the master's proxy that serves was killed. HAProxy ends then; ours starts another.
+    /// The worker of the master's proxy was killed. HAProxy then exits, and Standfast starts a new worker.
     pub worker: Option<Noticed>,
     /// The master's proxy was killed.
     pub proxy: Noticed,
@@ -79,12 +79,8 @@ pub struct Report {
     pub stop: Noticed,
 }
 
-/// Plays the demonstration with `first` on n1 and `second` on n2, and tells it to `out` in lines
-/// of at most 80 columns. The process must be in an enclosure ([`crate::enter`]).
-///
-/// # Errors
-///
-/// When the laboratory cannot be built, or something does not happen in time.
+/// Runs the demo with `first` on n1 and `second` on n2, and describes it on `out` in lines of at most 80 columns. The
+/// process must be in a sandbox ([`crate::enter`]).
 pub fn run(first: &Subject, second: &Subject, out: &mut dyn Write) -> Result<Report, LabError> {
     let mut narrator = Narrator(out);
     introduce(first, second, &mut narrator)?;
@@ -130,7 +126,7 @@ pub(crate) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
             group::write_token(cluster.lab().node(number), group::TOKEN)?;
             config = group::join(&config, number, 2);
         }
-        // The proxy looks there for addresses that come later.
+        // The proxy reads this file to find the virtual IPs that it may bind before they exist.
         cluster.lab().write(number, &daemon.config, &config)?;
         if !proxy.is_standfast() {
             bind_early(cluster.lab().node(number))?;
@@ -151,14 +147,14 @@ fn configuration(number: usize, subject: &Subject) -> String {
     definition.to_owned() + &common.collect::<String>().replace("track_proxy", line)
 }
 
-/// What HAProxy's users set on a node that does not have the virtual IP yet.
+/// Sets `ip_nonlocal_bind`, which HAProxy needs on a node that does not have the virtual IP yet.
 pub(crate) fn bind_early(machine: &Namespace) -> Result<(), LabError> {
     machine
         .run(|| fs::write("/proc/sys/net/ipv4/ip_nonlocal_bind", "1"))
         .map_err(|source| LabError::Io { what: "set ip_nonlocal_bind".into(), source })
 }
 
-/// The client, with both of its questions.
+/// A client that sends both pings and HTTP requests.
 struct Client {
     meter: Meter,
     visitor: Visitor,
@@ -174,8 +170,8 @@ impl Client {
         })
     }
 
-    /// Waits until the client gets answers again, and for a while after, so that a second gap that
-    /// belongs to the same event is counted too. Tells what it noticed since `event`.
+    /// Waits until the client gets responses again, and a little longer, to include a second gap caused by the same
+    /// event. Returns the impact since `event`.
     fn settled(
         &self,
         cluster: &Cluster,
@@ -195,7 +191,7 @@ impl Client {
     }
 }
 
-/// Plays it on a cluster that was just built.
+/// Runs the demo on a newly built cluster.
 pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<Report, LabError> {
     narrator.step("Everything starts")?;
     let started = cluster.program(1, "keepalived")?.started();
@@ -420,7 +416,7 @@ fn stop(
     Ok(noticed)
 }
 
-/// What n2 itself says about it.
+/// Prints n2's own explanation of its state.
 fn explain(cluster: &Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
     if !cluster.program(2, "keepalived")?.subject().is_standfast() {
         return narrator.line("n2: n1 sent priority 0, and no other node has a higher priority.");

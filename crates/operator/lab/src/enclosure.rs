@@ -1,9 +1,8 @@
-//! The enclosure: the process moves into its own mount, pid and (without root) user namespaces.
+//! The sandbox: the process moves into its own mount, pid and (without root) user namespaces.
 //!
-//! Everything that a lab starts lives below one process that is pid 1 of its own pid
-//! namespace. When that process exits, for whatever reason, the kernel kills everything in it and
-//! the network namespaces vanish with their last process: nothing is left behind, even after
-//! `kill -9`.
+//! Everything that a lab starts descends from one process that is pid 1 of its own pid namespace. When that process
+//! exits, for whatever reason, the kernel kills all the others, and the network namespaces disappear with their last
+//! process. Nothing is left behind, even after `kill -9`.
 //!
 //! ```text
 //!   the program as started ──► unshare(user?, mount, pid) ──► the same program again, as pid 1
@@ -24,31 +23,23 @@ use nix::unistd::{Uid, getegid, geteuid};
 
 use crate::LabError;
 
-/// Set in the inner process, so that it knows that the work is done.
+/// The environment variable that marks the inner process.
 const MARK: &str = "STANDFAST_LAB_ENCLOSED";
 
-/// Where an enclosure keeps its files, hiding what the system has there.
+/// The sandbox's own tmpfs, which hides the system's directory.
 pub(crate) const FILES: &str = "/run";
 
-/// Moves the calling program into an enclosure and returns inside of it.
+/// Moves the calling program into a sandbox and returns inside it.
 ///
-/// Call it at the start of `main`, before any thread exists: the kernel allows a new user or pid
-/// namespace only to a process of a single thread. The program is started a second time, with the
-/// same arguments; the outer process only waits for the inner one and ends with its status.
-///
-/// # Errors
-///
-/// When the kernel refuses the namespaces; the message says what an administrator can do.
+/// Call it at the start of `main`, before any thread exists: only a single-threaded process can create a user or pid
+/// namespace. The program is started a second time with the same arguments. The outer process only waits for the inner
+/// one and exits with its status.
 pub fn enter() -> Result<(), LabError> {
     enter_known_as(None)
 }
 
-/// As [`enter`]; the process id of the inner process, as the rest of the system sees it, is
-/// written to `register` while it runs, so that others can join ([`crate::interactive::join`]).
-///
-/// # Errors
-///
-/// As for [`enter`], and when the file cannot be written.
+/// As [`enter`], and keeps the inner process's pid, as seen from outside, in `pid_file` while it runs.
+/// [`crate::interactive::join`] reads it.
 pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
     if env::var_os(MARK).is_some() {
         return settle();
@@ -74,7 +65,7 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
     let again = |source| LabError::Io { what: "re-execute the program".into(), source };
     let mut inner = inner.spawn().map_err(again)?;
     if let Some(path) = register {
-        // In /tmp somebody else may have prepared it.
+        // In /tmp another user may have created the file.
         let _ = fs::remove_file(path);
         fs::File::create_new(path)
             .and_then(|mut file| write!(file, "{}", inner.id()))
@@ -87,20 +78,20 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
     process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
 }
 
-/// Whether this process is inside of an enclosure already.
+/// Whether this process is inside a sandbox.
 #[must_use]
 pub fn enclosed() -> bool {
     env::var_os(MARK).is_some()
 }
 
-/// Whether the enclosure was made without root: then there is only one user in it.
+/// Whether the sandbox was created without root, in which case it has only one user.
 #[must_use]
 pub fn rootless() -> bool {
     fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny")
 }
 
-/// The inner process makes itself at home: it dies with the outer one, its mounts are its own,
-/// and `/proc` shows its own pid namespace.
+/// Sets up the inner process: it dies with the outer one, its mounts are private, and `/proc` shows its own pid
+/// namespace.
 fn settle() -> Result<(), LabError> {
     let failed = |what: &str| {
         let what = what.to_owned();
@@ -113,7 +104,7 @@ fn settle() -> Result<(), LabError> {
         .map_err(failed("make the mounts private"))?;
     let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("proc"), "/proc", Some("proc"), safe, none).map_err(failed("mount /proc"))?;
-    // The laboratory's files live in memory and vanish with the enclosure.
+    // The lab's files are in memory and disappear with the sandbox.
     let mode = Some("mode=0755");
     mount(Some("lab"), FILES, Some("tmpfs"), MsFlags::MS_NOSUID, mode).map_err(failed("mount /run"))
 }

@@ -24,17 +24,17 @@ use crate::enclosure::FILES;
 use crate::subject::Subject;
 use crate::{Clock, LabError, Namespace};
 
-/// The address that clients talk to.
+/// The virtual IP that clients connect to.
 pub const VIP: &str = "198.51.100.100";
 
-/// The same for IPv6.
+/// The virtual IPv6 address.
 pub const VIP6: &str = "2001:db8::100";
 
-/// A farm. Everything in it ends when it is dropped.
+/// Dropping a farm stops everything in it.
 #[derive(Debug)]
 pub struct Farm {
     clock: Clock,
-    // The order of the fields is the order of destruction: what uses a machine goes first.
+    // Fields are dropped in order, so the users of a machine come before it.
     daemon: Option<Daemon>,
     director: Namespace,
     others: Option<Others>,
@@ -49,25 +49,16 @@ struct Others {
 }
 
 impl Farm {
-    /// A director on its own, with nothing but a loopback interface: enough to see what becomes of a
-    /// configuration.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something or `ip` is missing.
+    /// A director alone, with only a loopback interface. That is enough to see which table a configuration produces.
     pub fn director_only() -> Result<Self, LabError> {
         let base = home()?;
         let director = make(base.path(), "director")?;
-        // Without any route the kernel takes every destination for a broadcast address.
+        // Without any route the kernel treats every destination as a broadcast address.
         director.command("ip link set lo up")?;
         Ok(Self { clock: Clock::start(), daemon: None, director, others: None, _base: base })
     }
 
     /// A whole farm with `count` real servers (at most 80), set up for NAT.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Farm::director_only`].
     pub fn build(count: usize) -> Result<Self, LabError> {
         let base = home()?;
         let make = |name: &str| make(base.path(), name);
@@ -116,13 +107,9 @@ impl Farm {
         Ok(Self { clock: Clock::start(), daemon: None, director, others, _base: base })
     }
 
-    /// Real server `number` answers clients directly, as DR and tunnels need it: it has the VIPs
-    /// without telling anybody, and a way to the client that avoids the director. `interface`
-    /// takes them; `lo`, or the end of a tunnel.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Makes real server `number` respond to clients directly, as DR and tunnels require. It gets the VIPs without
+    /// announcing them, and a route to the client that bypasses the director. The VIPs go on `interface`: `lo` or a
+    /// tunnel endpoint.
     pub fn direct(&self, number: usize, interface: &str) -> Result<(), LabError> {
         let real = self.real(number);
         real.run(|| {
@@ -148,7 +135,7 @@ impl Farm {
         self.clock.now()
     }
 
-    /// The machine that balances.
+    /// The load balancer's machine.
     #[must_use]
     pub fn director(&self) -> &Namespace {
         &self.director
@@ -174,11 +161,7 @@ impl Farm {
         &self.others().reals[number - 1]
     }
 
-    /// Starts a daemon on the director.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started; not when it ends at once, which the log tells.
+    /// Starts a daemon on the director. A daemon that exits at once is not an error.
     pub fn start(
         &mut self,
         subject: &Subject,
@@ -191,18 +174,14 @@ impl Farm {
         Ok(self.daemon.insert(daemon))
     }
 
-    /// Writes a new configuration and makes the daemon read it.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be written.
+    /// Writes a new configuration and reloads the daemon.
     pub fn reload(&self, config: &str) -> Result<(), LabError> {
         self.director.write(&self.daemon().subject().config, config)?;
         self.daemon().reload();
         Ok(())
     }
 
-    /// The daemon, running or ended.
+    /// The running or exited daemon.
     ///
     /// # Panics
     ///
@@ -218,26 +197,17 @@ impl Farm {
         self.daemon.as_ref().map(|daemon| daemon.tail(60)).unwrap_or_default()
     }
 
-    /// The kernel's table on the director, a line for each service and destination, sorted: what
-    /// `ipvsadm -S` tells.
-    ///
-    /// # Errors
-    ///
-    /// When `ipvsadm` fails.
+    /// The director's IPVS table as `ipvsadm -S` prints it, sorted: one line per service and destination.
     pub fn table(&self) -> Result<Vec<String>, LabError> {
         let rules = self.director.command("ipvsadm -Sn")?;
         let mut lines: Vec<String> = rules.lines().map(|line| line.trim().to_owned()).collect();
         lines.sort();
-        // The kernel may list a service twice if somebody in another namespace adds one meanwhile.
+        // The kernel may list a service twice if one is added in another namespace meanwhile.
         lines.dedup();
         Ok(lines)
     }
 
-    /// A line for each destination that has thresholds, which `ipvsadm -S` does not tell.
-    ///
-    /// # Errors
-    ///
-    /// When `ipvsadm` fails.
+    /// One line for each destination that has thresholds, which `ipvsadm -S` omits.
     pub fn thresholds(&self) -> Result<Vec<String>, LabError> {
         let listing = self.director.command("ipvsadm -Ln --thresholds")?;
         let (mut service, mut lines) = (String::new(), Vec::new());
@@ -258,8 +228,8 @@ impl Farm {
         Ok(lines)
     }
 
-    /// The kernel's table as `/proc/net/ip_vs` has it, without the counts of connections: cheap,
-    /// and equal as long as nothing changes.
+    /// The table in `/proc/net/ip_vs`, without the connection counts. It is cheap to read, and changes only when the
+    /// table does.
     #[must_use]
     pub fn glimpse(&self) -> Vec<String> {
         let text = self.director.run(|| read_in_pages("/proc/thread-self/net/ip_vs"));
@@ -278,9 +248,9 @@ impl Farm {
     }
 }
 
-/// Reads in portions as large as can be, which is a page. The kernel counts services of all
-/// namespaces when it goes on, and those of this one when it begins again (Linux 6.1): where
-/// another namespace has services too, `net/ip_vs` lacks lines behind the first page.
+/// Reads with the largest possible size, which is a page. The kernel counts the services of all namespaces while it
+/// iterates, but only this namespace's when it resumes (Linux 6.1). So if another namespace has services too,
+/// `net/ip_vs` lacks lines after the first page.
 fn read_in_pages(path: &str) -> std::io::Result<String> {
     let mut file = fs::File::open(path)?;
     let (mut text, mut page) = (Vec::new(), vec![0; 16 * 1024]);
@@ -292,23 +262,23 @@ fn read_in_pages(path: &str) -> std::io::Result<String> {
     }
 }
 
-/// Where the machines have their files.
+/// Creates the directory for the machines' files.
 fn home() -> Result<TempDir, LabError> {
     let io = |source| LabError::Io { what: "create a directory for the farm".into(), source };
     let base = tempfile::Builder::new().prefix("farm-").tempdir_in(FILES).map_err(io)?;
-    // Script security looks at every directory of a script's path.
+    // Script security checks every directory in a script's path.
     fs::set_permissions(base.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .map_err(io)?;
     Ok(base)
 }
 
-/// A machine; the director finds the daemons' programs in `/run/lab`.
+/// Creates a machine. The director has the daemons' programs in `/run/lab`.
 fn make(home: &Path, name: &str) -> Result<Namespace, LabError> {
     let programs = if name == "director" { crate::topology::binds() } else { Vec::new() };
     Namespace::create(name, &home.join(name), &programs)
 }
 
-/// Addresses are usable at once, and packets for others are passed on.
+/// Makes addresses usable at once, and enables forwarding on the director.
 fn settle(machine: &Namespace) -> Result<(), LabError> {
     let router = machine.name() == "director";
     machine

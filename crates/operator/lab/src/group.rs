@@ -42,10 +42,6 @@ pub(crate) fn runs_on(cluster: &Cluster, nodes: usize) -> bool {
 }
 
 /// Gives a node its `api_token`.
-///
-/// # Errors
-///
-/// When the file cannot be written.
 pub fn write_token(node: &Namespace, token: &str) -> Result<(), LabError> {
     node.write_secret(TOKEN_FILE, token)
 }

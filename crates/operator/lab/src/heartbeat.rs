@@ -19,16 +19,16 @@ const MAX_EXTENSION: u32 = 4;
 
 const BEAT: Duration = Duration::from_millis(10);
 
-/// Less is not worth a note.
+/// Shorter delays are not recorded.
 const NOTED: Duration = Duration::from_millis(20);
 
-/// The late beats of each thread: when they began, and how late they were.
+/// The start and the delay of each late beat, per thread.
 static LATE: Mutex<[Vec<(Instant, Duration)>; 2]> = Mutex::new([Vec::new(), Vec::new()]);
 
-/// When the beats that have not ended began: a stall may last longer than the scenario.
+/// The start of each thread's current beat, because a stall may outlast the scenario.
 static OPEN: Mutex<[Option<Instant>; 2]> = Mutex::new([None; 2]);
 
-/// Starts the heartbeat; it beats until the process ends.
+/// Starts the heartbeat, which runs until the process exits.
 pub fn start() {
     thread::spawn(|| {
         loop {
@@ -51,10 +51,10 @@ pub fn start() {
     });
 }
 
-/// For how long beats were late in all since `since`, with those that have not ended.
+/// The total delay of the beats since `since`, including unfinished ones.
 ///
-/// A thread's delays add up, because a daemon that does ten things waits ten times. Both threads see the same
-/// stall of the processors, so only the larger sum counts.
+/// A thread's delays add up, because a daemon that does ten things waits ten times. Both threads see the same CPU
+/// stall, so only the larger sum counts.
 #[must_use]
 pub fn stalled(since: Instant) -> Duration {
     let open = *OPEN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,7 +91,7 @@ fn beat(number: usize, served: impl FnOnce()) {
     }
 }
 
-/// RTM_GETLINK for the first interface, and the answer.
+/// Sends RTM_GETLINK for the first interface and reads the response.
 fn ask(route: &OwnedFd) {
     const RTM_GETLINK: u16 = 18;
     const NLM_F_REQUEST: u16 = 1;
@@ -100,7 +100,7 @@ fn ask(route: &OwnedFd) {
     request.extend(RTM_GETLINK.to_ne_bytes());
     request.extend(NLM_F_REQUEST.to_ne_bytes());
     request.extend([0; 8]);
-    // struct ifinfomsg: the index is its third word's place.
+    // struct ifinfomsg, with interface index 1.
     request.extend([0; 4]);
     request.extend(1_i32.to_ne_bytes());
     request.extend([0; 8]);

@@ -15,42 +15,42 @@ use crate::enclosure::rootless;
 use crate::namespace::bind_mount;
 use crate::{LabError, Namespace};
 
-/// Where a machine finds the packages that it gets.
+/// The name under `/run/lab` of the unpacked packages.
 pub(crate) const PACKAGES: &str = "packages";
 
-/// What belongs to the machine; everything else there is the system's.
+/// The directories that are private to a host. All other entries link to the system's.
 const OWN: [(&str, &[&str]); 2] = [
     ("/etc", &["apache2", "haproxy", "keepalived", "mysql"]),
     ("/var/lib", &["haproxy", "mysql", "standfast"]),
 ];
 
-/// The users of those programs, for systems where they were never installed. Each is its own group.
+/// The users of those programs, for systems where they were never installed. Each has a group of the same name.
 const USERS: [(&str, u32); 2] = [("haproxy", 399), ("mysql", 398)];
 
-/// The first process ends last, and takes those in that have lost their parent, as on any machine.
+/// The host's init process. It exits last and adopts orphans.
 const FIRST: &str = "mount -t proc -o nosuid,nodev,noexec proc /proc && echo up && exec >&- && \
                      while :; do sleep 1000000 & wait; done";
 
-/// The processes of a machine.
+/// The pid namespace of a host.
 #[derive(Debug)]
 pub(crate) struct Processes {
-    /// The namespace in which the laboratory itself runs.
+    /// The namespace in which the lab itself runs.
     outer: File,
     inner: File,
     first: Mutex<Child>,
 }
 
 impl Processes {
-    /// Runs `start` so that processes that it starts belong to the machine. Threads cannot be.
+    /// Runs `start` so that the processes that it spawns belong to the host. It cannot spawn threads.
     fn starting<T>(&self, start: impl FnOnce() -> T) -> T {
-        // If its first process is gone the kernel refuses every new one there, which `start` tells.
+        // If init has exited, the kernel refuses new processes there, and `start` reports that.
         let _ = setns(&self.inner, CloneFlags::CLONE_NEWPID);
         let result = start();
         let _ = setns(&self.outer, CloneFlags::CLONE_NEWPID);
         result
     }
 
-    /// Ends them all. The first one is gone only when those that we started have been waited for.
+    /// Kills all processes. Init exits only after those that we spawned have been reaped.
     fn kill(&self) {
         let _ = self.first.lock().unwrap_or_else(PoisonError::into_inner).kill();
     }
@@ -63,11 +63,7 @@ impl Drop for Processes {
 }
 
 impl Namespace {
-    /// Makes the machine a host of its own, with the packages that it was given at its creation.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses a namespace or a mount.
+    /// Makes the machine a separate host, with the packages that it was created with.
     pub fn settle(&self) -> Result<(), LabError> {
         let failed = |source| LabError::Io { what: format!("settle {}", self.name()), source };
         self.run(move || {
@@ -80,7 +76,7 @@ impl Namespace {
             know_users()
         })
         .map_err(failed)?;
-        // What is written from outside is found there too.
+        // Files written from outside must appear in those directories too.
         let links = [("etc", "run/own/etc"), ("var/lib", "../run/own/var/lib")];
         fs::create_dir_all(self.outside("/var"))
             .and_then(|()| {
@@ -90,11 +86,7 @@ impl Namespace {
         self.boot()
     }
 
-    /// Gives the machine processes of its own.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses them.
+    /// Gives the machine a pid namespace of its own.
     pub fn boot(&self) -> Result<(), LabError> {
         let failed = |source| LabError::Io { what: format!("boot {}", self.name()), source };
         let outer = File::open("/proc/self/ns/pid").map_err(failed)?;
@@ -123,20 +115,20 @@ impl Namespace {
         }
     }
 
-    /// Whether it is a host of its own.
+    /// Whether the machine is a separate host.
     pub(crate) fn is_settled(&self) -> bool {
         self.processes().is_some()
     }
 
-    /// Ends everything that runs on the machine, at once and without a farewell.
+    /// Kills all processes of the machine at once.
     pub fn power_off(&self) {
         if let Some(processes) = self.processes().take() {
             processes.kill();
         }
     }
 
-    /// Runs `start` on the machine's thread; processes that it starts are the machine's own, if it has
-    /// any of its own. Work that starts threads belongs into [`Namespace::run`].
+    /// Runs `start` on the machine's thread. The processes that it spawns are in the machine's pid namespace, if there
+    /// is one. Use [`Namespace::run`] for work that spawns threads.
     pub fn starting<T: Send + 'static>(&self, start: impl FnOnce() -> T + Send + 'static) -> T {
         let processes = self.processes().clone();
         self.run(move || match processes {
@@ -158,8 +150,8 @@ fn install(packages: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts a copy in the place of `folder`: `names` are empty folders of the machine, all else leads to
-/// what the system has.
+/// Replaces `folder` with a private copy, in which `names` are empty directories and all other entries link to the
+/// system's.
 fn own(folder: &str, names: &[&str]) -> io::Result<()> {
     let below = |place: &str| Path::new(place).join(folder.trim_start_matches('/'));
     let (theirs, ours) = (below("/run/host"), below("/run/own"));
@@ -182,7 +174,7 @@ fn own(folder: &str, names: &[&str]) -> io::Result<()> {
     bind_mount(&ours, Path::new(folder)).map_err(io::Error::other)
 }
 
-/// The machine knows the users of its programs. Without root there is only one user.
+/// Adds [`USERS`] to the machine. Without root there is only one user.
 fn know_users() -> io::Result<()> {
     if rootless() {
         return Ok(());
@@ -198,7 +190,7 @@ fn know_users() -> io::Result<()> {
     Ok(())
 }
 
-/// Makes each name of a user or a group mean root. Without root there is nobody else to become, or to give a socket to.
+/// Maps every user and group name to root. Without root there is no other user to switch to, or to own a socket.
 pub(crate) fn merge_users() -> io::Result<()> {
     for (path, ids) in [("/etc/passwd", 2..4), ("/etc/group", 2..3)] {
         let merged = |line: &str| {
@@ -211,7 +203,7 @@ pub(crate) fn merge_users() -> io::Result<()> {
     Ok(())
 }
 
-/// Puts a changed copy in the place of a link to the system's file.
+/// Replaces the link to a system file with a modified copy.
 fn rewrite(path: &str, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     let text = change(&String::from_utf8_lossy(&fs::read(path)?));
     fs::remove_file(path)?;

@@ -22,8 +22,7 @@ use crate::scenario::Scenario;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
 
-/// Where the running laboratory of this user is registered, for [`join`]; give it to
-/// [`crate::enter_known_as`].
+/// The pid file of this user's running lab, which [`join`] reads. Pass it to [`crate::enter_known_as`].
 #[must_use]
 pub fn register() -> PathBuf {
     let directory = env::var_os("XDG_RUNTIME_DIR")
@@ -47,12 +46,8 @@ These act on keepalived, or on a named program, as in `kill n1 haproxy`:
   log n1            the last lines of its log
 ";
 
-/// Builds the set-up, and obeys commands from `input` until it ends or says `quit`. `subjects` are the VRRP
-/// daemons of n1 and n2. The process must be in an enclosure ([`crate::enter_known_as`]).
-///
-/// # Errors
-///
-/// When the laboratory cannot be built.
+/// Builds the scenario and executes commands from `input` until its end or `quit`. `subjects` are the VRRP daemons of
+/// n1 and n2. The process must be in a sandbox ([`crate::enter_known_as`]).
 pub fn run(
     scenario: &Scenario,
     subjects: [&Subject; 2],
@@ -67,11 +62,7 @@ pub fn run(
     sit(Desk::new(cluster, VIP.into(), Some(scenario))?, &about, input, out)
 }
 
-/// The same with somebody's own files. `about` tells what is different from home.
-///
-/// # Errors
-///
-/// When the laboratory cannot be built, or a daemon does not start.
+/// As [`run`], with the user's own files. `about` describes how the lab differs from the user's network.
 pub fn run_own(
     own: &Own,
     about: &str,
@@ -85,7 +76,7 @@ pub fn run_own(
     sit(Desk::new(own.build(subjects)?, *address, None)?, about, input, out)
 }
 
-/// Obeys until the input ends.
+/// Executes commands until the input ends.
 fn sit(
     mut desk: Desk<'_>,
     about: &str,
@@ -118,16 +109,16 @@ fn sit(
     }
 }
 
-/// The laboratory as the commands see it.
+/// The state of an interactive session.
 struct Desk<'a> {
-    // Before the laboratory: the meter's threads live in the client's machine.
+    // Dropped before the cluster, because the meter's threads run on the client's machine.
     meter: Meter,
     cluster: Cluster,
-    /// What to play; `None`: the files are somebody's own.
+    /// `None` with the user's own files.
     scenario: Option<&'a Scenario>,
-    /// The virtual IP that the client asks.
+    /// The virtual IP that the client pings.
     address: IpAddr,
-    /// When the outage was asked for last, and the address answered.
+    /// The time of the last `outage` command that came after the first reply.
     asked: Option<Duration>,
 }
 
@@ -195,7 +186,7 @@ impl<'a> Desk<'a> {
         Ok(done())
     }
 
-    /// Which programs run where, and by which files.
+    /// Lists each node's programs and their configuration files.
     fn programs(&self) -> String {
         let nodes = 1..=self.cluster.lab().nodes().len();
         let programs = nodes.flat_map(|number| self.cluster.on(number).map(move |it| (number, it)));
@@ -217,7 +208,7 @@ impl<'a> Desk<'a> {
         format!("{} is on {names}\n", self.address)
     }
 
-    /// Since the last time this was asked, or since the address answered first.
+    /// The longest outage since the last `outage` command, or since the first reply.
     fn outage(&mut self) -> String {
         let first = || self.meter.wait_answer(Duration::ZERO, Duration::ZERO);
         let Some(since) = self.asked.or_else(first) else {
@@ -250,15 +241,15 @@ fn done() -> String {
 /// A shell with the given prompt.
 fn shell(prompt: &str) -> Command {
     let mut shell = Command::new("sh");
-    // Keepalived's and our programs are there by name.
+    // Add Keepalived and Standfast to the PATH.
     let path = env::var("PATH").unwrap_or_default();
     shell.arg("-i").env("PS1", prompt).env_remove("ENV");
     shell.env("PATH", format!("{path}:/run/lab:/usr/sbin:/sbin"));
     shell
 }
 
-/// Joins a machine (`n1`, `n2` or `client`) of the laboratory that runs in another terminal, with
-/// a shell or the given command. Returns only when that fails.
+/// Enters a machine (`n1`, `n2` or `client`) of the lab that runs in another terminal, with a shell or the given
+/// command. Returns only on failure.
 #[must_use]
 pub fn join(machine: &str, command: &[String]) -> LabError {
     let register = register();
@@ -289,7 +280,8 @@ pub fn join(machine: &str, command: &[String]) -> LabError {
     LabError::Io { what: "run nsenter".into(), source }
 }
 
-/// The text of a file that this user has written. Another's would choose the machine, and so the programs that we run.
+/// Reads a file that the current user owns. Another user's file could select the machine, and so the programs that we
+/// run.
 fn read_own(path: &Path) -> io::Result<String> {
     let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
     let file = fs::File::options().read(true).custom_flags(flags).open(path)?;
@@ -299,15 +291,14 @@ fn read_own(path: &Path) -> io::Result<String> {
     io::read_to_string(file)
 }
 
-/// The oldest process that the thread called `name` of process `pid` has started, or the thread itself:
-/// either lives on the machine.
+/// The id of a task on the machine: the oldest child of the thread `name` in process `pid`, or else that thread.
 fn inhabitant(pid: &str, name: &str) -> io::Result<Option<String>> {
     for task in fs::read_dir(format!("/proc/{pid}/task"))? {
         let task = task?;
         let comm = fs::read_to_string(task.path().join("comm"))?;
         if comm.trim_end() == name {
             let children = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            // After `off`, those that have ended are still listed.
+            // After `off`, exited children are still listed.
             let lives = |pid: &&str| Path::new(&format!("/proc/{pid}/ns/net")).exists();
             let first = children.split_whitespace().find(lives).map(str::to_owned);
             return Ok(first.or_else(|| task.file_name().to_str().map(str::to_owned)));

@@ -30,18 +30,18 @@ impl<T> Default for Journal<T> {
 }
 
 impl<T> Journal<T> {
-    /// Appends an entry and wakes who waits.
+    /// Appends an entry and wakes all waiters.
     pub fn push(&self, entry: T) {
         self.lock().push(entry);
         self.inner.1.notify_all();
     }
 
-    /// Looks at the whole list; the list is locked meanwhile.
+    /// Calls `view` with the locked list.
     pub fn look<R>(&self, view: impl FnOnce(&[T]) -> R) -> R {
         view(&self.lock())
     }
 
-    /// Waits until `probe` finds what it looks for, at most `limit`; `None` when it did not.
+    /// Waits until `probe` returns a value. Returns `None` after `limit`.
     pub fn wait<R>(&self, limit: Duration, mut probe: impl FnMut(&[T]) -> Option<R>) -> Option<R> {
         let start = Instant::now();
         let mut entries = self.lock();
@@ -76,7 +76,7 @@ pub trait Observation {
     /// What a successful wait returns.
     type Found;
 
-    /// What was found, or else what was seen.
+    /// The value on success, or else a description of what was observed.
     fn found(self) -> Result<Self::Found, String>;
 }
 
@@ -104,21 +104,21 @@ impl<R, E: Display> Observation for Result<R, E> {
     }
 }
 
-/// The [`Observation`] whether `wanted` accepts a value.
+/// An [`Observation`] that succeeds if `wanted` accepts the value.
 pub fn satisfies<T>(value: T, wanted: impl FnOnce(&T) -> bool) -> Result<T, T> {
     if wanted(&value) { Ok(value) } else { Err(value) }
 }
 
-/// The [`Observation`] whether `text` has `part`.
+/// An [`Observation`] that succeeds if `text` contains `part`.
 pub fn contains(text: String, part: &str) -> Result<String, String> {
     satisfies(text, |it| it.contains(part))
 }
 
-/// Calls `probe` until it finds the condition that `what` names.
+/// Calls `probe` until the condition described by `what` holds.
 ///
 /// # Errors
 ///
-/// After `limit`: with the name, the stalls of the machine and the last observation.
+/// After `limit`. The error has the description, the machine's stall time and the last observation.
 pub fn wait_for<O: Observation>(
     what: &str,
     limit: Duration,

@@ -49,7 +49,7 @@ pub use namespace::Namespace;
 pub use protection::protect_system;
 pub use topology::{Clock, Lab, Plan};
 
-/// Why something in the laboratory did not work.
+/// An error in the lab.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
     /// The kernel refused the namespaces.
@@ -57,10 +57,9 @@ pub enum LabError {
     NoNamespaces {
         /// Tried without root, through a user namespace.
         rootless: bool,
-        /// The kernel's answer.
         errno: nix::Error,
     },
-    /// Its programs change to users of their own.
+    /// The scenario's programs switch to other users.
     #[error("this scenario needs root: its web servers or databases run as separate users")]
     NeedsRoot,
     /// A program that a scenario needs is not installed.
@@ -72,38 +71,33 @@ pub enum LabError {
     /// A system call or file operation failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// The cause.
         source: io::Error,
     },
     /// A command failed.
     #[error("{node}: `{line}` failed: {stderr}")]
     Command {
-        /// Where it ran.
+        /// The machine on which it ran.
         node: String,
-        /// The command line.
         line: String,
-        /// What it printed.
         stderr: String,
     },
-    /// Something did not happen in time.
+    /// A condition did not hold in time.
     #[error("timed out after {limit:?} waiting for: {what}")]
     Late {
-        /// What should have happened.
+        /// The condition.
         what: String,
-        /// How long we waited.
         limit: std::time::Duration,
     },
-    /// A program ended instead of serving.
+    /// A program exited before it was ready.
     #[error("{program} has exited; its log:\n{log}")]
     Ended {
-        /// Which one.
         program: String,
-        /// What it said last.
+        /// The end of its log.
         log: String,
     },
-    /// Something that should be there is not.
+    /// A required machine, program or file does not exist.
     #[error("{0} is gone")]
     Gone(String),
 }

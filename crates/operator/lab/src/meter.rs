@@ -19,7 +19,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use crate::journal::Journal;
 use crate::{Clock, LabError, Namespace};
 
-/// Tells our echoes from those of other meters in the same machine.
+/// Distinguishes a meter's pings from those of other meters on the same machine.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// A running meter; stops when dropped.
@@ -33,7 +33,7 @@ pub struct Meter {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// An echo that came back.
+/// An echo reply.
 #[derive(Debug, Clone, Copy)]
 struct Answer {
     sequence: u64,
@@ -41,11 +41,10 @@ struct Answer {
 }
 
 impl Answer {
-    /// The silence between this answer and one at `until` for the echo `next`: the time between
-    /// the two, minus the longest time in which the meter itself was late with asking.
+    /// The gap between this reply and the one to ping `next` at `until`, minus the meter's own longest delay in
+    /// sending.
     ///
-    /// On a busy machine the meter does not always get the processor when it wants it; that is
-    /// not an outage of who answers.
+    /// On a busy machine the meter is not always scheduled in time, which is not an outage of the target.
     fn silence(self, until: Duration, next: u64, sends: &[Duration], pace: Duration) -> Duration {
         let index = |sequence: u64| usize::try_from(sequence).unwrap_or(usize::MAX);
         let asked =
@@ -57,19 +56,19 @@ impl Answer {
     }
 }
 
-/// What a meter saw in a stretch of time.
+/// What a meter measured in a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outage {
-    /// The longest time without an answer to echoes that were sent.
+    /// The longest time without a reply while pings were being sent.
     pub longest: Duration,
-    /// When that time began, on the laboratory's clock.
+    /// The start of that time, on the lab's clock.
     pub began: Duration,
-    /// How many answers came in the stretch.
+    /// The number of replies in the period.
     pub answers: usize,
 }
 
 impl Meter {
-    /// Starts to ask `target` from `namespace`, one echo per `interval`.
+    /// Starts pinging `target` from `namespace`, once per `interval`.
     pub(crate) fn start(
         namespace: &Namespace,
         target: IpAddr,
@@ -97,21 +96,21 @@ impl Meter {
         Ok(Self { clock, interval, stop, sends, answers, threads })
     }
 
-    /// Waits until the address answers, at most `limit`; tells when the first answer came.
+    /// Waits at most `limit` for a reply after `since`, and returns its time.
     #[must_use]
     pub fn wait_answer(&self, since: Duration, limit: Duration) -> Option<Duration> {
         self.answers.wait(limit, |list| list.iter().map(|answer| answer.at).find(|at| *at >= since))
     }
 
-    /// The longest silence since `since`, which should be a moment when the address answered.
+    /// The longest gap since `since`, which should be a time when the target was replying.
     ///
-    /// A silence that has not ended counts up to now.
+    /// A gap that has not ended counts up to now.
     #[must_use]
     pub fn outage_since(&self, since: Duration) -> Outage {
         let now = self.clock.now();
         let sends = self.sends.entries();
         self.answers.look(|list| {
-            // The last answer before the stretch is where a silence at its beginning starts.
+            // A gap at the start of the period begins with the last reply before it.
             let first = list.partition_point(|answer| answer.at < since);
             let start = Answer { sequence: u64::MAX, at: since };
             let mut previous = first.checked_sub(1).map_or(start, |index| list[index]);
@@ -129,15 +128,15 @@ impl Meter {
         })
     }
 
-    /// How many echoes were sent so far: the number of the next one.
+    /// The number of pings sent so far, which is the next sequence number.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sends.look(<[Duration]>::len) as u64
     }
 
-    /// How many of the echoes with the numbers `range` have not been answered (yet).
+    /// How many pings with a sequence number in `range` have no reply yet.
     ///
-    /// Echoes that waited for an address resolution and were answered late are not lost.
+    /// A ping that waited for address resolution and got a late reply is not lost.
     #[must_use]
     pub fn unanswered(&self, range: Range<u64>) -> u64 {
         let answered =
@@ -145,7 +144,7 @@ impl Meter {
         (range.end - range.start).saturating_sub(answered as u64)
     }
 
-    /// The time between two echoes: what the meter cannot see below.
+    /// The time between two pings, which is the meter's resolution.
     #[must_use]
     pub fn interval(&self) -> Duration {
         self.interval
@@ -188,14 +187,14 @@ fn ask(
     while !stop.load(Ordering::Relaxed) {
         let packet = echo(target, id, sequence.into());
         sends.push(clock.now());
-        // An unreachable target is what we are here to see: errors are silence.
+        // A send error is part of the outage that is being measured.
         let _ = socket.send_to(&packet, &to);
         sequence = sequence.saturating_add(1);
         thread::sleep(interval.saturating_mul(sequence).saturating_sub(start.elapsed()));
     }
 }
 
-/// An echo request that carries the meter's id and the number of the echo.
+/// An echo request with the meter's id and a sequence number.
 fn echo(target: IpAddr, id: u64, sequence: u64) -> [u8; 24] {
     let mut packet = [0_u8; 24];
     packet[0] = if target.is_ipv4() { 8 } else { 128 };
@@ -241,7 +240,7 @@ fn listen(
     }
 }
 
-/// When the kernel got the packet: later than that is our own delay.
+/// The kernel's receive timestamp, which excludes our own scheduling delay.
 fn stamp(message: ControlMessageOwned) -> Option<Duration> {
     match message {
         ControlMessageOwned::ScmTimestampns(time) => Some(Duration::from(time)),
@@ -249,7 +248,7 @@ fn stamp(message: ControlMessageOwned) -> Option<Duration> {
     }
 }
 
-/// The number of the echo that this packet answers, when it is one of ours.
+/// The sequence number in `packet`, if it is a reply to one of this meter's pings.
 fn answered(packet: &[u8], target: IpAddr, id: u64) -> Option<u64> {
     // A raw IPv4 socket gives the IP header too, a raw ICMPv6 socket does not.
     let header = if target.is_ipv4() { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
@@ -271,7 +270,7 @@ mod tests {
 
     #[test]
     fn unanswered_echoes_are_an_outage() {
-        // Asked every millisecond; 1 to 4 were not answered.
+        // One ping per millisecond; 1 to 4 got no reply.
         let sends = sends(&[0, 1, 2, 3, 4, 5]);
         let last = Answer { sequence: 0, at: Duration::ZERO };
         assert_eq!(last.silence(MS * 5, 5, &sends, MS), MS * 5);
@@ -279,11 +278,11 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_meter_is_none() {
-        // Nothing was asked for 9 ms.
+        // No ping was sent for 9 ms.
         let sends = sends(&[0, 1, 10, 11]);
         let last = Answer { sequence: 1, at: MS };
         assert_eq!(last.silence(MS * 10, 2, &sends, MS), MS);
-        // One that was asked in time and answered late is an outage all the same.
+        // A late reply to a ping that was sent in time is still an outage.
         let last = Answer { sequence: 0, at: Duration::ZERO };
         assert_eq!(last.silence(MS * 10, 1, &sends, MS), MS * 10);
     }
@@ -300,7 +299,7 @@ mod tests {
         let target = IpAddr::from([198, 51, 100, 1]);
         let mut packet = vec![0x45; 20];
         packet.extend(echo(target, 7, 42));
-        // A request is not an answer, another meter's answer is not ours.
+        // Requests and replies for other meters are ignored.
         assert_eq!(answered(&packet, target, 7), None);
         packet[20] = 0;
         assert_eq!(answered(&packet, target, 7), Some(42));

@@ -1,8 +1,7 @@
 //! One machine of the lab: a network namespace with its own `/run` and `/tmp`.
 //!
-//! A namespace belongs to a thread. Whatever runs on that thread, and every process and thread
-//! that it starts, lives in the namespace; it vanishes with the last of them. So nothing needs a
-//! name in `/run/netns`, and a crash leaves nothing behind.
+//! A namespace belongs to a thread. That thread, and every process and thread that it starts, run in the namespace,
+//! which disappears with the last of them. So it needs no name in `/run/netns`, and a crash leaves nothing behind.
 
 use std::fs;
 use std::io;
@@ -23,7 +22,7 @@ use crate::host::Processes;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A network and mount namespace, and the thread that lives in it.
+/// A network and mount namespace, and the thread that runs in it.
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
@@ -31,20 +30,16 @@ pub struct Namespace {
     root: PathBuf,
     jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
-    /// Its own ones, once it is a host ([`Namespace::settle`]).
+    /// Set once the machine is a host ([`Namespace::settle`]).
     processes: Mutex<Option<Arc<Processes>>>,
-    /// Whether it runs somebody's own scripts.
+    /// Whether the machine runs the user's own scripts.
     pub(crate) is_confined: AtomicBool,
 }
 
 impl Namespace {
-    /// Makes a namespace called `name` whose `/run` and `/tmp` are `root/run` and `root/tmp`.
+    /// Creates a namespace called `name` whose `/run` and `/tmp` are `root/run` and `root/tmp`.
     ///
-    /// `bind` lists files and folders that shall be visible inside: each source appears at `/run/lab/NAME`.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses the namespace or a mount.
+    /// Each file or directory in `bind` is mounted inside at `/run/lab/NAME`.
     pub fn create(name: &str, root: &Path, bind: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let (jobs, queue) = channel::<Job>();
         let (ready, answer) = channel();
@@ -81,18 +76,14 @@ impl Namespace {
         self.tid
     }
 
-    /// Where a path of the namespace (`/run/…` or `/tmp/…`) is seen from outside.
+    /// Translates a path inside the namespace (`/run/…` or `/tmp/…`) to the path outside.
     #[must_use]
     pub fn outside(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// Writes a file of the machine, with the folder that it is in; `path` begins with `/run/` or `/tmp/`,
-    /// or leads to a folder that is a host's own. Scripts (`#!`) are made executable.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be written.
+    /// Writes a file on the machine and creates its directory. `path` must be in `/run`, `/tmp` or a host's private
+    /// directory. Scripts (`#!`) are made executable.
     pub fn write(&self, path: &str, text: &str) -> Result<(), LabError> {
         self.write_with_mode(path, text, if text.starts_with("#!") { 0o755 } else { 0o644 })
     }
@@ -104,7 +95,7 @@ impl Namespace {
 
     fn write_with_mode(&self, path: &str, text: &str, mode: u32) -> Result<(), LabError> {
         let target = self.outside(path);
-        // Made aside and renamed: a daemon never reads half a file.
+        // Write and rename, so that a daemon never reads a partial file.
         let aside = target.with_extension("new");
         let folder = target.parent().map_or(Ok(()), fs::create_dir_all);
         folder
@@ -122,7 +113,7 @@ impl Namespace {
             .unwrap_or_default()
     }
 
-    /// Runs `work` inside of the namespace and returns its result.
+    /// Runs `work` inside the namespace and returns its result.
     ///
     /// # Panics
     ///
@@ -137,11 +128,11 @@ impl Namespace {
         answer.recv().unwrap_or_else(|_| panic!("work in {} panicked", self.name))
     }
 
-    /// Runs a command line (words separated by blanks, no quoting) and returns what it printed.
+    /// Runs a command line (words separated by spaces, no quoting) and returns its standard output.
     ///
     /// # Errors
     ///
-    /// When the program is missing or fails; the error holds what it printed to stderr.
+    /// If the program is missing or fails. The error contains its standard error.
     pub fn command(&self, line: &str) -> Result<String, LabError> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         self.feed(&words, "")
@@ -153,10 +144,6 @@ impl Namespace {
     }
 
     /// Runs a program of the machine and returns what it printed, whatever its exit status.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started.
     pub fn told(&self, words: &[&str]) -> Result<String, LabError> {
         let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
         let what = format!("run `{}` in {}", words.join(" "), self.name);
@@ -168,10 +155,6 @@ impl Namespace {
     }
 
     /// Runs `ip` (or any program) with `input` on its stdin: `&["ip", "-batch", "-"]`.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Namespace::command`].
     pub fn feed<S: AsRef<str>>(&self, words: &[S], input: &str) -> Result<String, LabError> {
         let words: Vec<String> = words.iter().map(|word| word.as_ref().to_owned()).collect();
         let (line, input) = (words.join(" "), input.to_owned());
@@ -214,7 +197,7 @@ fn capture(words: &[String], input: &str) -> io::Result<std::process::Output> {
     child.wait_with_output()
 }
 
-/// The life of the thread: move in, say so, work until nobody can send work any more.
+/// The thread's main function: enters the namespace, reports the result, and runs jobs until the queue is closed.
 fn live(
     root: &Path,
     bind: &[(PathBuf, String)],
@@ -226,7 +209,7 @@ fn live(
     let _ = ready.send(moved);
     if arrived {
         for job in queue {
-            // A panic is seen by the sender, whose answer channel closes.
+            // The sender notices a panic because its result channel closes.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
         }
     }
@@ -248,7 +231,7 @@ fn move_in(root: &Path, bind: &[(PathBuf, String)]) -> Result<i32, LabError> {
         made.map_err(io(format!("create {}", target.display())))?;
         bind_mount(source, &target)?;
     }
-    // Last, because they hide the places that the sources come from; `/run` holds our own files.
+    // These come last because they hide the sources of the other mounts. Our own files are in `/run`.
     for directory in ["tmp", "run"] {
         bind_mount(&root.join(directory), &Path::new("/").join(directory))?;
     }

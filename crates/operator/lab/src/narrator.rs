@@ -6,15 +6,11 @@ use std::time::Duration;
 use crate::LabError;
 use crate::cluster::Cluster;
 
-/// Writes lines; each is there at once.
+/// Writes and flushes lines.
 pub struct Narrator<'a>(pub &'a mut dyn Write);
 
 impl Narrator<'_> {
-    /// A new chapter.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be written.
+    /// Prints the heading of a step.
     pub fn step(&mut self, title: &str) -> Result<(), LabError> {
         self.line("")?;
         self.line(&format!("== {title}"))
@@ -32,11 +28,7 @@ impl Narrator<'_> {
         self.line(node.command(&format!("/run/lab/standfast {arguments}"))?.trim_end())
     }
 
-    /// One line, or several.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be written.
+    /// Prints one or more lines.
     pub fn line(&mut self, text: &str) -> Result<(), LabError> {
         writeln!(self.0, "{text}")
             .and_then(|()| self.0.flush())
@@ -44,7 +36,7 @@ impl Narrator<'_> {
     }
 }
 
-/// A time in words that fit its size: `3.61 s`, `1.2 ms`.
+/// Formats a duration in a suitable unit: `3.61 s`, `1.2 ms`.
 #[must_use]
 pub fn span(time: Duration) -> String {
     if time >= Duration::from_secs(1) {

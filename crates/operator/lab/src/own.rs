@@ -12,34 +12,34 @@ use crate::cluster::Cluster;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
 
-/// The machine that stands for all servers behind the nodes.
+/// The number of the machine that plays all backend servers.
 const SERVERS: usize = 3;
 
-/// A file beside a configuration.
+/// A file that accompanies a configuration.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct File {
     /// Its path in `/etc/keepalived` or `/etc/haproxy`.
     pub path: String,
-    /// What it holds.
     pub text: String,
-    /// `None`: everybody may read the original.
+    /// `None` if the original is world-readable.
     pub guard: Option<Guard>,
 }
 
 impl File {
-    /// Who is the user of a script sees the machine's files from outside too, in `/proc/PID/root`.
+    /// Copies the file with its permissions, because the user of a script can also read it from outside, through
+    /// `/proc/PID/root`.
     fn put(&self, machine: &Namespace) -> Result<(), LabError> {
         machine.write(&self.path, &self.text)?;
         let Some(guard) = self.guard.as_ref() else { return Ok(()) };
         let copy = machine.outside(&self.path);
-        // Without root there is nobody to give it to.
+        // This fails without root, where there is only one user.
         let _ = chown(&copy, Some(guard.uid), Some(guard.gid));
         fs::set_permissions(&copy, Permissions::from_mode(guard.mode))
             .map_err(|source| LabError::Io { what: format!("protect {}", self.path), source })
     }
 }
 
-/// The owner and mode of a copy that not everybody may read.
+/// The owner and mode of a copy that is not world-readable.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Guard {
     uid: u32,
@@ -57,7 +57,7 @@ impl From<&Metadata> for Guard {
     }
 }
 
-/// What one node has.
+/// The files and addresses of one node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Node {
     /// keepalived.conf
@@ -66,29 +66,25 @@ pub struct Node {
     pub proxy: Option<String>,
     /// Scripts, certificates and the like.
     pub files: Vec<File>,
-    /// Its own addresses, and on which link: the first one is 0.
+    /// The node's own addresses, each with the index of its link.
     pub addresses: Vec<(usize, IpAddr)>,
 }
 
-/// Two nodes, and what they expect round them.
+/// The user's two nodes, and the network that they expect.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Own {
     /// n1 and n2.
     pub nodes: [Node; 2],
-    /// Networks that both are in: 1 or 2.
+    /// The number of networks that both are in: 1 or 2.
     pub links: usize,
-    /// Addresses that they share.
+    /// The shared addresses, each with the index of its link.
     pub virtual_ips: Vec<(usize, IpAddr)>,
-    /// Servers that they pass clients on to.
+    /// The backend servers.
     pub servers: Vec<SocketAddr>,
 }
 
 impl Own {
-    /// Builds the machines and starts everything. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the laboratory cannot be built, or a daemon does not start with its file: its log is told.
+    /// Builds the machines and starts everything. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(&self, subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
         let proxies = [subjects[0].proxy()?, subjects[1].proxy()?];
         let all = [subjects[0], subjects[1], &proxies[0], &proxies[1]];
@@ -103,7 +99,7 @@ impl Own {
             for file in &node.files {
                 file.put(machine)?;
             }
-            // Where distributions have the proxy's sockets, and the locks of scripts.
+            // Distributions keep the proxy's sockets and the locks of scripts here.
             machine.write("/run/haproxy/.keep", "")?;
             machine.write("/run/lock/.keep", "")?;
             let daemon = subject.at_home();
@@ -120,7 +116,7 @@ impl Own {
         Ok(cluster)
     }
 
-    /// Gives each machine the addresses that the files know it by, and tells the others the way.
+    /// Assigns each machine its addresses from the files, and adds routes to them on the other machines.
     fn address(&self, cluster: &Cluster) -> Result<(), LabError> {
         let lab = cluster.lab();
         let servers: Vec<(usize, IpAddr)> = self.servers.iter().map(|it| (0, it.ip())).collect();
@@ -136,7 +132,7 @@ impl Own {
                 let _ = writeln!(batch, "addr replace {ip}/{} dev eth{link}", bits(*ip));
             }
             let others = (1..=machines.len()).filter(|it| *it != number).flat_map(own);
-            // Nodes find virtual IPs by the prefix that they give them.
+            // Nodes reach a virtual IP through its configured prefix.
             let shared = self.virtual_ips.iter().filter(|_| number > 2);
             for (link, ip) in others.chain(shared) {
                 let _ = writeln!(batch, "route replace {ip}/{} dev eth{link}", bits(*ip));
@@ -146,7 +142,7 @@ impl Own {
         Ok(())
     }
 
-    /// One web server for each address: the page tells which.
+    /// A haproxy.cfg with one web server per address. Each responds with its address.
     fn web(&self) -> String {
         let mut text = "global\n    log stdout format raw daemon\n\ndefaults\n    mode http\n    \
                         timeout client 30s\n"

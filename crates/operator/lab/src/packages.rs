@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use crate::{LabError, rootless};
 
-/// The folder with the packages' files, if somebody fetched them: `$STANDFAST_LAB_PACKAGES`, or
-/// `lab-packages` in the target directory of the running program.
+/// The directory of the unpacked packages, if it exists: `$STANDFAST_LAB_PACKAGES`, or `lab-packages` in the target
+/// directory of the running program.
 #[must_use]
 pub fn folder() -> Option<PathBuf> {
     let named = env::var_os("STANDFAST_LAB_PACKAGES").map(PathBuf::from);
@@ -22,11 +22,8 @@ pub fn in_target_directory(name: &str) -> Option<PathBuf> {
     program.ancestors().skip(2).take(2).map(|it| it.join(name)).find(|it| it.is_dir())
 }
 
-/// A program of the packages, or else of the system: `usr/sbin/apache2`.
-///
-/// # Errors
-///
-/// When neither has it, and without root: these programs run as users of their own.
+/// Finds a program such as `usr/sbin/apache2` in the packages, or else in the system. Fails without root, because these
+/// programs run as their own users.
 pub fn program(path: &str) -> Result<PathBuf, LabError> {
     if rootless() {
         return Err(LabError::NeedsRoot);

@@ -65,15 +65,15 @@ pub struct Advert {
     pub kind: u8,
     /// Virtual router id.
     pub vrid: u8,
-    /// Priority; 0 says that the sender gives up.
+    /// Priority; 0 means that the master is shutting down.
     pub priority: u8,
     /// Authentication type of version 2.
     pub auth_type: u8,
     /// Advertisement interval: seconds in version 2, centiseconds in version 3.
     pub interval: u16,
-    /// Whether the checksum is right: version 2 without, version 3 with the pseudo-header.
+    /// Whether the checksum is valid: without the pseudo-header in version 2, with it in version 3.
     pub checksum_ok: bool,
-    /// Whether it is right without the pseudo-header, in whichever version.
+    /// Whether the checksum is valid without the pseudo-header, in either version.
     pub checksum_ok_plain: bool,
     /// The virtual addresses.
     pub addresses: Vec<IpAddr>,
@@ -134,7 +134,7 @@ pub struct Neighbor {
     pub mac: Option<[u8; 6]>,
 }
 
-/// Reads an Ethernet frame; `None` when it is about something else, or broken.
+/// Parses an Ethernet frame. Returns `None` for other protocols and malformed frames.
 #[must_use]
 pub fn parse(frame: &[u8]) -> Option<Packet> {
     let mac_to = array(frame, 0)?;
@@ -366,7 +366,7 @@ mod tests {
         let Some(Packet::Advert(advert)) = parse(&frame) else { panic!("an advertisement") };
         assert_eq!((advert.version, advert.vrid, advert.interval), (3, 53, 100));
         assert!(advert.checksum_ok);
-        // One bit in the priority.
+        // Flip one bit of the priority.
         frame[14 + 20 + 2] ^= 1;
         let Some(Packet::Advert(advert)) = parse(&frame) else { panic!("an advertisement") };
         assert!(!advert.checksum_ok);

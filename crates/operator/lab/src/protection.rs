@@ -18,35 +18,31 @@ use crate::host::merge_users;
 use crate::namespace::bind_mount;
 use crate::{LabError, Namespace};
 
-/// Where a machine keeps what it changes in the system's folders.
+/// Where a machine stores its changes to the system's directories.
 const CHANGES: &str = "/run/changes";
-/// That is memory of the real machine, and a log is copied whole before a line is added to it.
+/// The size is limited because it is RAM of the real machine, and appending to a log copies the whole file.
 const ROOM: &str = "mode=0755,size=64m";
-/// Folders that are the kernel's, or the machine's own already.
+/// Directories without an overlay: the kernel's, and those that are already private.
 const UNCOVERED: [&str; 7] = ["/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/var/lib"];
-/// What is covered below those: a host has the system's `/etc` and `/var/lib` in `/run/host`.
+/// Exceptions below those directories. A host has the system's `/etc` and `/var/lib` in `/run/host`.
 const COVERED: [&str; 3] = ["/dev/shm", "/run/host/etc", "/run/host/var/lib"];
 
-/// Makes the system's files read-only for this thread, and for what it starts from now on.
-///
-/// # Errors
-///
-/// When the kernel refuses it.
+/// Makes the system's files read-only for this thread and everything that it starts from now on.
 pub fn protect_system() -> Result<(), LabError> {
     let failed = |what: &str, source| LabError::Io { what: format!("protect {what}"), source };
-    // The outer process shares our mounts, and has its register to remove.
+    // The outer process shares our mounts, and still has to remove its pid file.
     unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("the system", errno.into()))?;
     for (target, kept) in mounts("thread-self").map_err(|error| failed("the system", error))? {
         if target.starts_with(FILES) || target.starts_with("/proc") {
             continue;
         }
         match make_read_only(&target, kept) {
-            // Hidden by another mount, or out of reach: for scripts too.
+            // A mount that is hidden or inaccessible for us is so for scripts too.
             Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::EACCES | Errno::ESTALE) => {}
             Err(errno) => return Err(failed(&target.to_string_lossy(), errno.into())),
         }
     }
-    // Mostly it is a link into /run. The real log may ring a pager.
+    // `/dev/log` is usually a link into /run. A message in the real syslog could page an operator.
     let log = Path::new("/dev/log");
     if log.symlink_metadata().is_ok_and(|it| it.file_type().is_socket()) {
         bind_mount(Path::new("/dev/null"), log)?;
@@ -55,7 +51,7 @@ pub fn protect_system() -> Result<(), LabError> {
 }
 
 impl Namespace {
-    /// Gives a host its own name, System V objects, and changes to the system's files.
+    /// Gives a host its own hostname, System V IPC objects, and overlays on the system's files.
     pub(crate) fn confine(&self) -> Result<(), LabError> {
         let has_one_user = rootless();
         self.run(move || {
@@ -70,7 +66,8 @@ impl Namespace {
         self.protect_kernel()
     }
 
-    /// Of the kernel's settings, a confined host may change those of its network. Each boot brings a new `/proc`.
+    /// Makes all sysctls but the network's read-only on a confined host. Needed after each boot, which mounts a new
+    /// `/proc`.
     pub(crate) fn protect_kernel(&self) -> Result<(), LabError> {
         if !self.is_confined.load(Ordering::Relaxed) || rootless() {
             return Ok(());
@@ -90,18 +87,18 @@ impl Namespace {
     }
 }
 
-/// Lays an overlay on the system's folders. A check that cannot write its log would fail; and a read-only mount
-/// still leads to whoever listens at a socket or a FIFO, which an overlay does not.
+/// Mounts overlays on the system's directories. Read-only mounts are not enough: a check could not write its log, and
+/// sockets and FIFOs would still reach their real listeners.
 fn cover_folders() -> io::Result<()> {
     fs::create_dir(CHANGES)?;
     mount(Some("changes"), CHANGES, Some("tmpfs"), MsFlags::MS_NOSUID, Some(ROOM))?;
     // Our thread is not in the host's /proc.
     let mounts = mounts("1")?;
-    // An overlay would hide them.
+    // An overlay would hide the mounts below it.
     let has_mounts =
         |folder: &Path| mounts.iter().any(|(it, _)| it != folder && it.starts_with(folder));
     let split = |it: PathBuf| if has_mounts(&it) { folders_in(&it) } else { vec![it] };
-    // No deeper: a host of containers has mounts by the hundred.
+    // Split only two levels deep, because a container host has hundreds of mounts.
     let folders = folders_in(Path::new("/"))
         .into_iter()
         .chain(COVERED.map(PathBuf::from))
@@ -109,7 +106,7 @@ fn cover_folders() -> io::Result<()> {
         .flat_map(split)
         .filter(|it| !has_mounts(it));
     for (number, folder) in folders.enumerate() {
-        // A script that `noexec` keeps from running on the real machine must not pass here.
+        // Keep `noexec`: a script that cannot run on the real machine must not run here.
         let below = mounts.iter().filter(|(it, _)| folder.starts_with(it));
         let nearest = below.max_by_key(|(it, _)| it.as_os_str().len());
         let kept = nearest.map_or(MsFlags::empty(), |(_, kept)| *kept);
@@ -126,7 +123,7 @@ fn folders_in(parent: &Path) -> Vec<PathBuf> {
 }
 
 fn cover(folder: &Path, kept: MsFlags, changes: &str) -> io::Result<()> {
-    // These mean something in the options.
+    // These characters are special in mount options.
     let lower = folder.to_str().filter(|it| !it.contains([',', ':', '\\']));
     let lower = lower.ok_or(io::ErrorKind::InvalidInput)?;
     let (upper, work) = (format!("{changes}/upper"), format!("{changes}/work"));
@@ -163,7 +160,7 @@ fn mounts(process: &str) -> io::Result<Vec<(PathBuf, MsFlags)>> {
     Ok(list.split(|byte| *byte == b'\n').filter_map(of_line).collect())
 }
 
-/// A path of the list of mounts, where a space is `\040`.
+/// Decodes a path from `/proc/PID/mounts`, where a space is `\040`.
 fn unescaped(field: &[u8]) -> PathBuf {
     let mut parts = field.split(|byte| *byte == b'\\');
     let mut path = parts.next().unwrap_or_default().to_vec();

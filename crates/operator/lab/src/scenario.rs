@@ -14,31 +14,31 @@ use crate::narrator::Narrator;
 use crate::subject::Subject;
 use crate::{LabError, demo};
 
-/// A set-up. All have the virtual IP [`demo::VIP`].
+/// A lab setup and its script. Every scenario uses the virtual IP [`demo::VIP`].
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
     /// `standfast lab --scenario NAME`
     pub name: &'static str,
-    /// What there is, in one or two lines.
+    /// A description in one or two lines.
     pub about: &'static str,
     build: fn([&Subject; 2]) -> Result<Cluster, LabError>,
     play: fn(&mut Cluster, &mut Narrator<'_>) -> Result<(), LabError>,
-    /// What the nodes themselves say about it afterwards.
+    /// What the nodes must report after the scenario has been played.
     pub answers: &'static [Answer],
 }
 
-/// A command of ours that names the cause of an incident in its first lines.
+/// A `standfast` command that must name the cause of an incident in its first lines.
 #[derive(Debug, Clone, Copy)]
 pub struct Answer {
-    /// Number of the node to ask.
+    /// The number of the node to run it on.
     pub node: usize,
-    /// `explain WEB`: the words after `standfast`.
+    /// The arguments, such as `explain WEB`.
     pub command: &'static str,
-    /// What the first lines say, whatever stands between.
+    /// Texts that the first lines must contain, in this order.
     pub says: &'static [&'static str],
 }
 
-/// All of them; the first is what there is without a name.
+/// All scenarios. The first is the default.
 pub const ALL: [Scenario; 3 + incident::ALL.len()] = {
     let mut all = [SETUPS[0]; 3 + incident::ALL.len()];
     let mut place = 0;
@@ -87,27 +87,18 @@ const SETUPS: [Scenario; 3] = [
 ];
 
 impl Scenario {
-    /// The set-up of this name.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         ALL.into_iter().find(|it| it.name == name)
     }
 
-    /// Builds it and starts everything; `subjects` are the VRRP daemons of n1 and n2, and the proxies are
-    /// those that go with them. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the laboratory cannot be built, or a program is missing or does not start.
+    /// Builds the cluster and starts everything. `subjects` are the VRRP daemons of n1 and n2, and each comes with its
+    /// own proxy. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(&self, subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
         (self.build)(subjects)
     }
 
-    /// Lets happen what the set-up is for, and tells it.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as the tutorial promises.
+    /// Plays the scenario and describes each step. Fails if the behaviour differs from the tutorial.
     pub fn play(&self, cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
         let since = if self.answers.is_empty() { String::new() } else { next_second() };
         (self.play)(cluster, narrator)?;
@@ -137,7 +128,7 @@ impl Scenario {
     }
 }
 
-/// Waits for the next second of the wall clock, from which on a timeline is asked for: `06:26:43`.
+/// Waits for the next second of the wall clock and returns it for `timeline --since`: `06:26:43`.
 fn next_second() -> String {
     let shown = || {
         let output = Command::new("date").arg("+%T").output().ok()?;
@@ -148,16 +139,15 @@ fn next_second() -> String {
     wait_for("the next second", PROMPT, next).unwrap_or_default()
 }
 
-/// The lines that somebody reads who was woken by a pager.
+/// The cause must appear within this many lines, which is what a paged operator reads.
 const FIRST: usize = 6;
-/// A play shows so many.
+/// The number of output lines that are shown.
 const SHOWN: usize = 12;
-/// A cause that is named later is named too late. A proxy compares its counters every five seconds, and needs
-/// two looks.
+/// The cause must be reported within this time. A proxy samples its counters every five seconds, and needs two samples.
 const PROMPT: Duration = Duration::from_secs(15);
 
 impl Answer {
-    /// Asks until the cause stands in the first lines. Returns the last answer, and whether it does.
+    /// Repeats the command until its first lines name the cause. Returns the last output, and whether it does.
     fn wait(&self, cluster: &Cluster, command: &str) -> (String, bool) {
         let machine = cluster.lab().node(self.node);
         let words: Vec<&str> =
@@ -170,7 +160,7 @@ impl Answer {
         (last, found.is_ok())
     }
 
-    /// Whether the first lines say it, wherever they are broken.
+    /// Whether the first lines contain the expected texts, ignoring line breaks.
     fn is_in(&self, text: &str) -> bool {
         let first = text.lines().take(FIRST).flat_map(str::split_whitespace);
         let first = first.collect::<Vec<_>>().join(" ");
@@ -183,7 +173,7 @@ impl Answer {
     }
 }
 
-/// The proxy and the VRRP daemon of node `number`, with their files.
+/// Starts the proxy and the VRRP daemon of node `number` with these files.
 fn start_node(
     cluster: &mut Cluster,
     number: usize,

@@ -13,58 +13,56 @@ use nix::sys::signal::Signal;
 
 use crate::LabError;
 
-/// The file of a [`Subject::proxy`].
+/// The configuration file of a [`Subject::proxy`].
 pub const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
-/// The file of a daemon that is [`Subject::at_home`].
+/// The configuration file of a daemon after [`Subject::at_home`].
 pub const KEEPALIVED_CONF: &str = "/etc/keepalived/keepalived.conf";
 
-/// The name of our program.
 const STANDFAST: &str = "standfast";
 
-/// A program, and how to deal with it.
+/// A program under test, and how to control it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// What reports call it. Machines find the program at `/run/lab/NAME`.
+    /// The name in reports. Machines have the program at `/run/lab/NAME`.
     pub name: String,
-    /// The program's file.
+    /// The path of the executable.
     pub program: PathBuf,
-    /// The name by which it is called (`argv[0]`).
+    /// `argv[0]`.
     pub called: String,
-    /// Arguments that it always gets. It has to stay in the foreground.
+    /// Arguments that are always passed. They must keep the program in the foreground.
     pub arguments: Vec<String>,
-    /// Further ones, unless the test gives others.
+    /// Default options, which a test can replace.
     pub options: Vec<String>,
-    /// Variables of its environment besides the usual ones.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// Its configuration file on the machine, in `/run` or `/tmp`.
+    /// The configuration file on the machine, in `/run` or `/tmp`.
     pub config: String,
-    /// When it serves.
     pub ready: Ready,
-    /// Makes it read its configuration again.
+    /// The signal that reloads the configuration.
     pub reload: Signal,
-    /// Ends it as planned.
+    /// The signal for a graceful stop.
     pub stop: Signal,
 }
 
-/// How a program shows that it serves.
+/// How to detect that a program is ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ready {
     /// It prints a line that contains this.
     Line(String),
-    /// It writes this file of the machine, in `/run` or `/tmp`: its pid.
+    /// It writes this pid file, in the machine's `/run` or `/tmp`.
     File(String),
-    /// It takes TCP connections at this address, asked from its own machine.
+    /// It accepts TCP connections from its own machine at this address.
     Answer(SocketAddr),
 }
 
-/// Which plays a run of a test program includes.
+/// Which tests a run includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The plays in which Standfast takes part, mixed pairs included. The default.
+    /// The tests in which Standfast takes part, mixed pairs included. The default.
     Standfast,
-    /// `STANDFAST_COMPARE=1`: the plays of Keepalived and HAProxy alone, which show that a scenario is right.
+    /// `STANDFAST_COMPARE=1`: the tests of Keepalived and HAProxy alone, which validate the scenarios.
     Compare,
-    /// `STANDFAST_COMPARE=record`: the same plays, and their results replace the expected files.
+    /// `STANDFAST_COMPARE=record`: as `Compare`, and the results replace the expected files.
     Record,
 }
 
@@ -84,7 +82,7 @@ impl Mode {
         }
     }
 
-    /// Whether the run includes a play, given whether Standfast takes part in it.
+    /// Whether the run includes a test, given whether Standfast takes part in it.
     #[must_use]
     pub fn includes(self, has_standfast: bool) -> bool {
         has_standfast == (self == Self::Standfast)
@@ -92,8 +90,8 @@ impl Mode {
 }
 
 impl Subject {
-    /// A program that is called by its name, reads `/run/NAME.conf` without being told, writes its
-    /// pid to `/run/NAME.pid`, reloads at SIGHUP and stops at SIGTERM.
+    /// A program that reads `/run/NAME.conf` by default, writes its pid to `/run/NAME.pid`, reloads on SIGHUP and stops
+    /// on SIGTERM.
     #[must_use]
     pub fn new(name: &str, program: impl Into<PathBuf>) -> Self {
         Self {
@@ -110,8 +108,7 @@ impl Subject {
         }
     }
 
-    /// Keepalived, or a program that can take its place: in the foreground, with a log on its
-    /// console, in detail.
+    /// Keepalived or a drop-in replacement, in the foreground, with a detailed log on the console.
     fn like_keepalived(name: &str, program: PathBuf) -> Self {
         let config = "/run/keepalived.conf";
         Self {
@@ -124,7 +121,7 @@ impl Subject {
         }
     }
 
-    /// HAProxy, or a program that can take its place: a master in the foreground, as unit files start it.
+    /// HAProxy or a drop-in replacement, in master-worker mode in the foreground, as unit files start it.
     fn like_haproxy(name: &str, program: PathBuf) -> Self {
         let config = HAPROXY_CFG;
         Self {
@@ -137,12 +134,9 @@ impl Subject {
         }
     }
 
-    /// The proxy that goes with this VRRP daemon: the same program with ours, HAProxy with Keepalived. Its
-    /// file is in `/etc`, which must be the machine's own ([`crate::Namespace::settle`]).
-    ///
-    /// # Errors
-    ///
-    /// When HAProxy is not installed (`$HAPROXY_BIN`, or where distributions install it).
+    /// The proxy that goes with this VRRP daemon: Standfast for Standfast, and HAProxy (`$HAPROXY_BIN`, or the
+    /// installed one) for Keepalived. Its file is in `/etc`, so the machine must be a host
+    /// ([`crate::Namespace::settle`]).
     pub fn proxy(&self) -> Result<Self, LabError> {
         if self.is_standfast() {
             return Ok(Self::like_haproxy(STANDFAST, self.program.clone()));
@@ -156,7 +150,7 @@ impl Subject {
             .ok_or(LabError::NotInstalled("HAProxy"))
     }
 
-    /// The VRRP daemon with its file where administrators have it, on a machine with its own `/etc`.
+    /// The VRRP daemon with its file at the standard path, for a machine with its own `/etc`.
     #[must_use]
     pub fn at_home(&self) -> Self {
         let config = KEEPALIVED_CONF.to_owned();
@@ -176,8 +170,8 @@ impl Subject {
             .map(|program| Self::like_keepalived("keepalived", program))
     }
 
-    /// Standfast: `$STANDFAST_BIN`, or the `standfast` that was built in the target directory of
-    /// the running program. `None` when there is none that answers `--version`.
+    /// Standfast: `$STANDFAST_BIN`, or the `standfast` in the target directory of the running program. `None` if it is
+    /// missing or `--version` fails.
     #[must_use]
     pub fn standfast() -> Option<Self> {
         let named = std::env::var_os("STANDFAST_BIN").map(PathBuf::from);
@@ -188,7 +182,7 @@ impl Subject {
         named.or(built).and_then(|path| Self::standfast_at(&path))
     }
 
-    /// Standfast at `path`, when it answers `--version`.
+    /// Standfast at `path`, if `--version` confirms that it is.
     #[must_use]
     pub fn standfast_at(path: &Path) -> Option<Self> {
         let program = path.canonicalize().ok()?;
@@ -202,7 +196,7 @@ impl Subject {
         (answer.status.success() && ours).then(|| Self::like_keepalived(STANDFAST, program))
     }
 
-    /// Ours, by whatever name it is called.
+    /// Whether the program is Standfast, whatever its `argv[0]`.
     #[must_use]
     pub fn is_standfast(&self) -> bool {
         self.name == STANDFAST

@@ -8,8 +8,8 @@
 //!            └──────────┴───────────┘    sw1  203.0.113.0/24   2001:db8:1::/64
 //! ```
 //!
-//! The switch is a machine of its own with a bridge per link; the capture sits there and sees
-//! every frame that a machine sends, with the kernel's time stamp.
+//! The switch is a separate machine with a bridge per link. The capture runs there and records every frame that a
+//! machine sends, with the kernel's timestamp.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -30,7 +30,7 @@ use crate::subject::Subject;
 use crate::watch::{AddressChange, Watcher};
 use crate::{LabError, Namespace};
 
-/// The clock of a laboratory: everything is told as the time since it was built.
+/// The lab's clock. All times are measured from when the lab was built.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock(SystemTime);
 
@@ -54,7 +54,7 @@ impl Clock {
     }
 }
 
-/// How large the laboratory shall be.
+/// The size of a lab.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     /// Machines `n1`, `n2`… that run daemons.
@@ -69,11 +69,11 @@ impl Default for Plan {
     }
 }
 
-/// A laboratory. Everything in it ends when it is dropped.
+/// Dropping a lab stops everything in it.
 #[derive(Debug)]
 pub struct Lab {
     clock: Clock,
-    // The order of the fields is the order of destruction: what uses a machine goes first.
+    // Fields are dropped in order, so the users of a machine come before it.
     daemons: Vec<Option<Daemon>>,
     _capture: Capture,
     _watchers: Vec<Watcher>,
@@ -86,8 +86,7 @@ pub struct Lab {
     base: TempDir,
 }
 
-/// The programs that are installed, inside of a machine: `/run/lab/keepalived`,
-/// `/run/lab/standfast`.
+/// The bind mounts of the installed programs: `/run/lab/keepalived` and `/run/lab/standfast`.
 pub(crate) fn binds() -> Vec<(PathBuf, String)> {
     // Finding Standfast runs it, which is slow in an emulated machine.
     static INSTALLED: LazyLock<[Option<Subject>; 2]> =
@@ -95,7 +94,7 @@ pub(crate) fn binds() -> Vec<(PathBuf, String)> {
     binds_of(INSTALLED.iter().flatten())
 }
 
-/// Those of these subjects.
+/// The bind mounts of these subjects' programs.
 pub(crate) fn binds_of<'a>(
     subjects: impl IntoIterator<Item = &'a Subject>,
 ) -> Vec<(PathBuf, String)> {
@@ -110,35 +109,22 @@ pub(crate) fn binds_of<'a>(
 }
 
 impl Lab {
-    /// Builds a laboratory. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something or `ip` is missing.
+    /// Builds a lab. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(plan: Plan) -> Result<Self, LabError> {
         Self::build_with(plan, &binds())
     }
 
-    /// As [`Lab::build`], for these subjects, whatever their files are called and wherever they
-    /// are.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::build`].
+    /// As [`Lab::build`], with these subjects instead of the installed programs.
     pub fn build_for(plan: Plan, subjects: &[&Subject]) -> Result<Self, LabError> {
         Self::build_with(plan, &binds_of(subjects.iter().copied()))
     }
 
     /// As [`Lab::build`], with the given programs visible in each machine as `/run/lab/NAME`.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::build`].
     pub fn build_with(plan: Plan, programs: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let io = |source| LabError::Io { what: "create a directory for the lab".into(), source };
         let clock = Clock::start();
         let base = tempfile::Builder::new().prefix("lab-").tempdir_in(FILES).map_err(io)?;
-        // Script security looks at every directory of a script's path.
+        // Script security checks every directory in a script's path.
         fs::set_permissions(base.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .map_err(io)?;
         let make = |name: &str| Namespace::create(name, &base.path().join(name), programs);
@@ -197,18 +183,17 @@ impl Lab {
         })
     }
 
-    /// The time since the laboratory was built.
+    /// The time since the lab was built.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.clock.now()
     }
 
-    /// The clock by which everything here is told.
     pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Leaves a machine its own addresses only, as it has them after a start.
+    /// Removes all but a machine's own addresses, as a reboot would.
     pub(crate) fn readdress(&self, number: usize) -> Result<(), LabError> {
         let links = (0..self.links).map(|link| {
             format!("addr flush dev eth{link}\n{}", interface(number - 1, self.nodes.len(), link))
@@ -232,19 +217,17 @@ impl Lab {
         &self.nodes
     }
 
-    /// The client's machine.
     #[must_use]
     pub fn client(&self) -> &Namespace {
         &self.client
     }
 
-    /// The switch.
     #[must_use]
     pub fn switch(&self) -> &Namespace {
         &self.switch
     }
 
-    /// Where the machines' files are.
+    /// The directory of the machines' files.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.base.path()
@@ -252,10 +235,6 @@ impl Lab {
 
     /// Writes a file of a machine; `path` begins with `/run/` or `/tmp/`. Scripts (`#!`) are
     /// made executable.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be written.
     pub fn write(&self, number: usize, path: &str, text: &str) -> Result<(), LabError> {
         self.node(number).write(path, text)
     }
@@ -266,11 +245,7 @@ impl Lab {
         self.node(number).read(path)
     }
 
-    /// Starts a daemon on machine `number` with the given configuration.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started; not when it ends at once, which the log tells.
+    /// Starts a daemon on machine `number` with the given configuration. A daemon that exits at once is not an error.
     pub fn start(
         &mut self,
         number: usize,
@@ -281,10 +256,6 @@ impl Lab {
     }
 
     /// As [`Lab::start`], with the given arguments in place of [`Subject::options`].
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::start`].
     pub fn start_with(
         &mut self,
         number: usize,
@@ -308,7 +279,7 @@ impl Lab {
         Ok(daemon.insert(Daemon::start(machine, subject, config, options, self.clock)?))
     }
 
-    /// The daemon of machine `number`, running or ended.
+    /// The running or exited daemon of machine `number`.
     ///
     /// # Panics
     ///
@@ -326,20 +297,12 @@ impl Lab {
             .filter_map(|(index, daemon)| Some((index + 1, daemon.as_ref()?)))
     }
 
-    /// Pulls the cable of a machine: it sees that the carrier is gone. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Pulls a machine's cable, so that it loses the carrier. Returns the time.
     pub fn pull(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         self.port_state(number, link, "down")
     }
 
-    /// Puts the cable back. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Plugs the cable back in. Returns the time.
     pub fn plug(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         self.port_state(number, link, "up")
     }
@@ -351,12 +314,8 @@ impl Lab {
         Ok(at)
     }
 
-    /// Cuts a machine off silently: the switch forwards nothing from it and to it, the carrier
-    /// stays. Returns when. The capture still sees what it sends.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Makes the switch drop all frames from and to a machine, while the carrier stays up. The capture still records
+    /// what the machine sends. Returns the time.
     pub fn mute(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         let at = self.now();
         let port = port(self.node(number).name(), link);
@@ -364,11 +323,7 @@ impl Lab {
         Ok(at)
     }
 
-    /// Ends [`Lab::mute`]. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Undoes [`Lab::mute`]. Returns the time.
     pub fn unmute(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         let at = self.now();
         let port = port(self.node(number).name(), link);
@@ -376,11 +331,7 @@ impl Lab {
         Ok(at)
     }
 
-    /// Starts a meter that asks `target` from the client.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses the socket.
+    /// Starts a meter that pings `target` from the client.
     pub fn meter(&self, target: IpAddr, interval: Duration) -> Result<Meter, LabError> {
         Meter::start(&self.client, target, interval, self.clock)
     }
@@ -433,7 +384,7 @@ impl Lab {
         })
     }
 
-    /// Whether machine `number` has `address` now, as far as the kernel has told.
+    /// Whether machine `number` has `address`, according to the netlink events so far.
     #[must_use]
     pub fn holds(&self, number: usize, address: IpAddr) -> bool {
         let name = self.node(number).name();
@@ -473,7 +424,7 @@ impl Lab {
         self.links
     }
 
-    /// What happened, for a report about a failure: logs, packets, addresses.
+    /// The recent logs, packets and address changes, for a failure report.
     #[must_use]
     pub fn story(&self) -> String {
         let mut story = String::new();
@@ -509,7 +460,7 @@ fn mac(index: usize, link: usize) -> String {
     format!("02:00:00:00:{link:02x}:{:02x}", index + 1)
 }
 
-/// What makes a machine's interface usable, for `ip -batch`.
+/// The `ip -batch` commands that set up a machine's interface.
 fn interface(index: usize, nodes: usize, link: usize) -> String {
     let [v4, v6] = addresses(index, nodes, link);
     format!(
@@ -543,7 +494,7 @@ fn prepare(machine: &Namespace) -> Result<(), LabError> {
         })
 }
 
-/// Waits until all links of a machine are up: the kernel tells of a carrier a little later.
+/// Waits until all links of a machine are up. The kernel reports the carrier with a delay.
 fn carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
     let limit = Duration::from_secs(10);
     wait_until(limit, || {

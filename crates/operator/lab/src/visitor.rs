@@ -10,32 +10,31 @@ use std::time::Duration;
 use crate::journal::Journal;
 use crate::{Lab, Namespace};
 
-/// A handshake with a machine on the same switch takes far less, however busy it is.
+/// The connect timeout. A handshake on the same switch takes far less, even on a busy machine.
 const CONNECT: Duration = Duration::from_millis(300);
-/// An answer may take this long.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// One question and what came of it.
+/// One request and its result.
 #[derive(Debug, Clone)]
 pub struct Visit {
-    /// When it was asked, on the laboratory's clock.
+    /// When the request started, on the lab's clock.
     pub began: Duration,
-    /// When the answer was there, or the client gave up.
+    /// When the response arrived or the client gave up.
     pub ended: Duration,
-    /// The answer, or what went wrong.
+    /// The response, or the error.
     pub answer: Result<String, String>,
 }
 
-/// What users noticed in a stretch of time.
+/// The impact on clients in a period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Noticed {
-    /// Questions without a good answer.
+    /// The number of failed requests.
     pub failed: usize,
-    /// The longest time from one good answer to the next.
+    /// The longest time between two successful responses.
     pub longest: Duration,
 }
 
-/// A client that runs; stops when dropped.
+/// A running client. It stops when dropped.
 #[derive(Debug)]
 pub struct Visitor {
     stop: Arc<AtomicBool>,
@@ -44,7 +43,7 @@ pub struct Visitor {
 }
 
 impl Visitor {
-    /// Asks from `machine`, with a pause after each answer. `ask` must not take for ever.
+    /// Calls `request` on `machine` in a loop, with a pause after each call. `request` must have a timeout.
     pub fn start(
         lab: &Lab,
         machine: &Namespace,
@@ -65,7 +64,7 @@ impl Visitor {
         Self { stop, visits, thread }
     }
 
-    /// Waits for a good answer that `wanted` accepts, to a question asked after `since`.
+    /// Waits for a successful response that `wanted` accepts, to a request sent after `since`.
     #[must_use]
     pub fn wait(
         &self,
@@ -79,7 +78,7 @@ impl Visitor {
         })
     }
 
-    /// Waits for `count` good answers to questions asked after `since`, and returns them.
+    /// Waits for `count` successful responses to requests sent after `since`, and returns them.
     #[must_use]
     pub fn next(&self, count: usize, since: Duration, limit: Duration) -> Option<Vec<String>> {
         self.visits.wait(limit, |visits| {
@@ -89,20 +88,19 @@ impl Visitor {
         })
     }
 
-    /// What was noticed since `since`; a time without an answer that has not ended counts up to the last
-    /// question.
+    /// The impact since `since`. An outage that has not ended counts up to the last request.
     #[must_use]
     pub fn noticed(&self, since: Duration) -> Noticed {
         self.visits.look(|visits| noticed(visits, since))
     }
 
-    /// All good answers so far.
+    /// All successful responses so far.
     #[must_use]
     pub fn answers(&self) -> Vec<String> {
         self.visits.look(|visits| visits.iter().filter_map(|it| it.answer.clone().ok()).collect())
     }
 
-    /// What went wrong last.
+    /// The error of the last failed request.
     #[must_use]
     pub fn complaint(&self) -> Option<String> {
         self.visits.look(|visits| visits.iter().rev().find_map(|it| it.answer.clone().err()))
@@ -133,7 +131,7 @@ fn noticed(visits: &[Visit], since: Duration) -> Noticed {
     noticed
 }
 
-/// Asks for a page, each time over a new connection, and keeps the cookie that it was given last.
+/// Requests a page over a new connection each time, and keeps the last cookie that it received.
 #[derive(Debug, Clone)]
 pub struct Browser {
     server: SocketAddr,
@@ -142,23 +140,19 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// One that was never there before.
+    /// A browser without a cookie.
     #[must_use]
     pub fn new(server: SocketAddr) -> Self {
         Self { server, path: "/", cookie: None }
     }
 
-    /// Asks for another page than `/`.
+    /// Requests `path` instead of `/`.
     #[must_use]
     pub fn at(self, path: &'static str) -> Self {
         Self { path, ..self }
     }
 
-    /// The page's text.
-    ///
-    /// # Errors
-    ///
-    /// What the user would see instead.
+    /// The body of the page, or the error that a user would see.
     pub fn page(&mut self) -> Result<String, String> {
         let answer = self.ask().map_err(|error| error.to_string())?;
         let (head, body) = answer.split_once("\r\n\r\n").ok_or("no response")?;
@@ -210,7 +204,7 @@ mod tests {
         ];
         assert_eq!(noticed(&visits, ms(15)), Noticed { failed: 1, longest: ms(320) });
         assert_eq!(noticed(&visits, ms(335)), Noticed { failed: 0, longest: ms(14) });
-        // Nothing has come yet.
+        // The outage has not ended yet.
         assert_eq!(noticed(&visits[..3], ms(15)), Noticed { failed: 1, longest: ms(309) });
     }
 }

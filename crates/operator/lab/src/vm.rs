@@ -14,36 +14,30 @@ use std::time::Duration;
 
 use crate::LabError;
 
-/// Set inside of the machine.
+/// The environment variable that is set inside the virtual machine.
 const MARK: &str = "STANDFAST_LAB_VM";
 
-/// Set to `always`: a virtual machine even when this kernel has IPVS.
+/// If this variable is `always`, a virtual machine is used even when this kernel has IPVS.
 const CHOICE: &str = "STANDFAST_VM";
 
-/// How large the machine is and how long it may run.
+/// The size and time limit of the virtual machine.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
     /// Memory in MiB.
     pub memory: u32,
-    /// Processors.
     pub processors: u32,
-    /// After this it is ended.
+    /// The machine is killed after this time.
     pub limit: Duration,
 }
 
-/// Whether this process runs where IPVS is.
+/// Whether this process is the re-executed one, on a kernel with IPVS.
 #[must_use]
 pub fn inside() -> bool {
     std::env::var_os(MARK).is_some()
 }
 
-/// Runs the calling program with `arguments` where IPVS is, and gives each line that it prints to
-/// `line`. Returns how it ended: 124 when it took too long, 125 when the machine died, in which
-/// case the last lines are the kernel's.
-///
-/// # Errors
-///
-/// When `tools/vm` of the source tree cannot be started or read.
+/// Runs the calling program with `arguments` on a kernel with IPVS, and passes each line of its output to `line`. The
+/// exit status is 124 after a timeout, and 125 if the machine died, in which case the last lines are the kernel's.
 pub fn again<S: AsRef<OsStr>>(
     size: Size,
     arguments: &[S],

@@ -6,31 +6,29 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use crate::{LabError, Namespace};
 
-/// An advertisement over IPv4 to the group 224.0.0.18, with everything that can be wrong in it.
+/// An IPv4 advertisement to 224.0.0.18. Every field can be set to an invalid value.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// VRRP version; 2 and 3 have the same layout but for the interval and the password.
+    /// VRRP version. 2 and 3 have the same layout except for the interval and the password.
     pub version: u8,
     /// Packet type; 1 is an advertisement.
     pub kind: u8,
     /// Virtual router id.
     pub vrid: u8,
-    /// Priority.
     pub priority: u8,
     /// Interval: seconds in version 2, centiseconds in version 3.
     pub interval: u16,
-    /// Virtual addresses.
     pub addresses: Vec<Ipv4Addr>,
-    /// Time to live; anything but 255 is wrong.
+    /// Time to live; only 255 is valid.
     pub ttl: u32,
-    /// Added to the right checksum; anything but 0 makes it wrong.
+    /// Added to the correct checksum; only 0 leaves it valid.
     pub spoil: u16,
     /// How many bytes of the packet are sent; `usize::MAX` for all.
     pub cut: usize,
 }
 
 impl Call {
-    /// A right advertisement of version 3.
+    /// A valid version 3 advertisement.
     #[must_use]
     pub fn v3(vrid: u8, priority: u8, centiseconds: u16, address: Ipv4Addr) -> Self {
         Self {
@@ -79,11 +77,7 @@ impl Call {
 /// The VRRP group of IPv4.
 const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 
-/// Sends `call` from `machine`, whose address is `source`, `times` times without a pause.
-///
-/// # Errors
-///
-/// When the kernel refuses the socket or the packet.
+/// Sends `advert` `times` times without a pause from `machine`, whose address is `source`.
 pub fn call(
     machine: &Namespace,
     source: Ipv4Addr,

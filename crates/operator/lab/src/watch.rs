@@ -14,19 +14,17 @@ use nix::poll::{PollFd, PollFlags, poll};
 use crate::journal::Journal;
 use crate::{Clock, LabError, Namespace};
 
-/// How often the thread checks whether it has to end, in milliseconds.
+/// How often the thread checks whether it has to stop, in milliseconds.
 const POLL: u8 = 50;
 
 /// An address that was added to a machine, or removed from it.
 #[derive(Debug, Clone)]
 pub struct AddressChange {
-    /// When we read of it, on the laboratory's clock.
+    /// When the event was read, on the lab's clock.
     pub at: Duration,
-    /// The machine.
     pub node: String,
-    /// Added, or removed.
+    /// `false` if the address was removed.
     pub added: bool,
-    /// The address.
     pub address: IpAddr,
     /// Length of the prefix.
     pub prefix: u8,
@@ -36,7 +34,7 @@ pub struct AddressChange {
     pub label: Option<String>,
 }
 
-/// The running watcher; ends when dropped.
+/// A running watcher. It stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     stop: Arc<AtomicBool>,
@@ -80,7 +78,7 @@ impl Drop for Watcher {
     }
 }
 
-/// What is there: address, length of the prefix, interface.
+/// The current addresses: address, prefix length and interface.
 type Present = HashSet<(IpAddr, u8, u32)>;
 
 fn receive(

@@ -18,7 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
 const WEB: &str =
     "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n 2001:db8:80::80\n }\n}\n";
 
-/// Waits until an interface has both addresses, or none.
+/// Waits until an interface has both addresses, or neither.
 fn wait_addresses(stage: &Stage, interface: &str, has: bool) {
     let is_so = || {
         let shown = stage.lab.node(1).command(&format!("ip address show dev {interface}")).ok()?;
@@ -33,12 +33,12 @@ fn has_tun() -> bool {
     testkit::privileged("/dev/net/tun", tun).is_some()
 }
 
-/// Waits until the answer of the API has a text.
+/// Waits until the API's response contains `wanted`.
 fn wait_told(stage: &Stage, target: &str, wanted: &str) {
     until_has(wanted, || ask(stage, "GET", target, "").1);
 }
 
-/// Starts the daemon and waits until it announces. `false`: this user cannot make the interfaces.
+/// Starts the daemon and waits until it announces. Returns `false` if this user cannot create the interfaces.
 fn start(stage: &mut Stage, config: &str) -> bool {
     if !has_tun() {
         return false;

@@ -61,9 +61,9 @@ pub(crate) fn connect(stage: &Stage) -> UnixStream {
     stream
 }
 
-/// Sends a request and returns the status and the body of the answer.
+/// Sends a request and returns the status and the body of the response.
 pub(crate) fn exchange(mut stream: impl Read + Write, request: &str) -> (u16, String) {
-    // One that is refused early is answered before it is complete.
+    // The server may refuse a request before it has been sent completely.
     let _ = stream.write_all(request.as_bytes());
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).expect("an answer");
@@ -176,7 +176,7 @@ fn described(stage: &mut Stage) {
         ("GET", "/page/page.css", "", 200),
         ("GET", "/page/page.js", "", 200),
         ("GET", "/page/passwd", "", 404),
-        // Not for these paths.
+        // A method and a parameter that this path does not accept.
         ("DELETE", "/v1/status", "", 405),
         ("GET", "/v1/status?pretty", "", 400),
     ] {
@@ -204,7 +204,7 @@ fn described(stage: &mut Stage) {
     assert_eq!(status, 200, "{told}");
     description.check("POST", "/v1/upgrade", status, &told);
     let unseen = description.unseen();
-    // These need another node, another kernel, or a moment between two lives of a role.
+    // These responses need another node, another kernel, or a role that is restarting.
     let elsewhere = |place: &&String| {
         !place.ends_with(" 409")
             && !place.ends_with(" 502")
@@ -222,7 +222,7 @@ pub(crate) fn next_event(
     let mut id = String::new();
     let deadline = Instant::now() + LIMIT;
     loop {
-        // Comments keep an idle stream from a time-out.
+        // The stream sends comments as keep-alives, so reads never time out.
         assert!(Instant::now() < deadline, "no event");
         let line = lines.next().expect("the stream continues").expect("in time");
         if let Some(text) = line.strip_prefix("id: ") {
@@ -248,10 +248,10 @@ fn events(stage: &mut Stage) {
     let (id, event) = next_event(&mut first);
     description.check_event("Event", &event);
     let (_, second) = next_event(&mut first);
-    // Another client goes on behind the first event.
+    // Another client resumes after the first event.
     assert_eq!(next_event(&mut follow(&id)).1, second);
-    // Events of a role's next life come without a gap, through the same stream. So does what the role was told
-    // and did not live to read.
+    // The events of a restarted role follow without a gap on the same stream. That includes an event that was sent to
+    // the role and that it did not read before it died.
     let role = stage.wait_role(None);
     send(role, Signal::SIGSTOP);
     let mut last = second["seq"].as_u64().expect("a number");
@@ -269,7 +269,7 @@ fn events(stage: &mut Stage) {
     }
 }
 
-/// Starts with a token for reading, and one for all.
+/// Starts the daemon with a read-only token and a read-write token.
 fn start_with_tokens(stage: &mut Stage) {
     stage.lab.node(1).write_secret("/run/read.token", &format!("{READ_TOKEN}\n")).expect("a token");
     stage.lab.node(1).write_secret("/run/token", TOKEN).expect("a token");
@@ -424,7 +424,7 @@ fn hung(stage: &mut Stage) {
     let (status, told) = ask(stage, "GET", "/v1/health?instance=A", "");
     send(balancer, Signal::SIGCONT);
     assert_eq!(status, 200, "{told}");
-    // So long the load balancers of clouds wait.
+    // Cloud load balancers wait this long.
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
 }
 
@@ -433,7 +433,7 @@ fn hung_journal(stage: &mut Stage) {
     stage.wait_line("Entering MASTER STATE");
     let hangs = || stage.lab.node(1).command("mkfifo /run/lib/failover.journal.1").ok();
     until("the journal is replaced by a FIFO", hangs);
-    // Each question is given up after ten seconds.
+    // Each request times out after ten seconds.
     let is_refused = || {
         let mut clients: Vec<_> = (0..60).map(|_| connect(stage)).collect();
         for client in &mut clients {
@@ -468,7 +468,7 @@ fn given_up(stage: &mut Stage) {
     outcomes(2);
 }
 
-/// The process behind the API.
+/// The pid of the process that serves the API.
 fn console(stage: &Stage) -> i32 {
     let status = value(stage, "/v1/status");
     let roles = status["daemon"]["roles"].as_array().expect("roles");
@@ -476,7 +476,7 @@ fn console(stage: &Stage) -> i32 {
     i32::try_from(role["pid"].as_i64().expect("a process")).expect("a process id")
 }
 
-/// Asserts that no client has blocked the adverts from a time on.
+/// Asserts that no client has blocked the adverts since `since`.
 fn adverts_go_on(stage: &Stage, since: Duration) {
     stage.wait_advert();
     let times: Vec<_> = stage.lab.adverts(1, since).into_iter().map(|(at, _)| at).collect();
@@ -490,7 +490,7 @@ fn hostile(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
     let since = stage.lab.now();
     let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
-    // Some say nothing, some stop in the middle.
+    // Some clients send nothing, and some stop in the middle of a request.
     let mut stalled: Vec<_> = (0..100).map(|_| remote().expect("a connection")).collect();
     for stream in stalled.iter_mut().step_by(2) {
         let _ = stream.write_all(b"GET /v1/status HTTP/1.1\r\nHo");
@@ -513,7 +513,7 @@ fn hostile(stage: &mut Stage) {
         let told: Value = serde_json::from_str(&told).expect("JSON");
         assert!(told["error"].is_string(), "{told}");
     }
-    // Some ask and go.
+    // Some clients send a request and disconnect.
     for _ in 0..200 {
         let mut stream = connect(stage);
         let _ = stream.write_all(request("GET", "/v1/status", "").as_bytes());
@@ -527,7 +527,7 @@ fn hostile(stage: &mut Stage) {
 
 fn deaf(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
-    // So that a few answers fill a connection.
+    // Small buffers, so that a few responses fill a connection.
     for buffer in ["tcp_rmem", "tcp_wmem"] {
         let path = format!("/proc/sys/net/ipv4/{buffer}");
         stage.lab.node(1).run(move || std::fs::write(path, "4096 4096 4096")).expect("a setting");
@@ -540,7 +540,7 @@ fn deaf(stage: &mut Stage) {
         stream.read_exact(&mut [0]).expect("the beginning of an answer");
         stream
     };
-    // All places of an address.
+    // Occupy all connection slots of one address.
     let _deaf: Vec<_> = (0..32).map(ask).collect();
     let health = request("GET", "/v1/health?instance=A", "");
     let (status, told) = exchange(remote().expect("a connection"), &health);
@@ -550,9 +550,9 @@ fn deaf(stage: &mut Stage) {
 fn ahead(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
     let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
-    // They wait for each other at the state of the node, and so one of each client is always under way.
+    // These requests queue for the node's state, so each client always has one in progress.
     let many = "GET /v1/health HTTP/1.1\r\nHost: x\r\n\r\n".repeat(400);
-    // All places of an address.
+    // Occupy all connection slots of one address.
     let mut greedy: Vec<_> = (0..32).map(|_| remote().expect("a connection")).collect();
     for stream in &mut greedy {
         stream.write_all(many.as_bytes()).expect("requests");
@@ -567,11 +567,11 @@ fn ahead(stage: &mut Stage) {
 
 fn crowd(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen :: 9112\n}}\n{CONFIG}"));
-    // A client has the address that it connects to.
+    // A local client's source address is the address that it connects to.
     let from = |ip: &'static str| {
         stage.lab.node(1).run(move || TcpStream::connect((ip, 9112))).expect("a connection")
     };
-    // Its request is still on the way.
+    // A health check whose request has not arrived yet.
     let check = from("198.51.100.1");
     let _crowd = ["127.0.0.1", "::1"].map(|ip| (0..32).map(|_| from(ip)).collect::<Vec<_>>());
     let health = request("GET", "/v1/health?instance=A", "");
@@ -605,11 +605,11 @@ fn on_demand(stage: &mut Stage) {
     let capabilities = std::fs::read_to_string(format!("/proc/{first}/status")).expect("it runs");
     assert!(capabilities.contains("CapPrm:\t0000000000000000"), "{capabilities}");
     assert!(!capabilities.contains("Uid:\t65534"), "any process of nobody can stop it");
-    // It dies, and the next client does not notice.
+    // After a crash, the next client is served as usual.
     send(first, Signal::SIGKILL);
     let second = console();
     assert_ne!(first, second);
-    // It ends as it does when nobody asks.
+    // SIGTERM stops the process as the idle timeout does.
     send(second, Signal::SIGTERM);
     wait_gone(second);
     assert_ne!(console(), second);
@@ -617,12 +617,12 @@ fn on_demand(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
 }
 
-/// Starts a proxy with the file `/run/NAME.cfg` and a section of this name, and waits until it answers.
+/// Starts a proxy with the file `/run/NAME.cfg` and a section of this name, and waits until it responds.
 fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
     start_proxy_with(stage, name, port, "")
 }
 
-/// The same, with more lines in the section.
+/// As [`start_proxy`], with more lines in the section.
 pub(crate) fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str) -> Reaped {
     let path = format!("/run/{name}.cfg");
     stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n{lines}"));

@@ -77,7 +77,7 @@ fn start_both(stage: &mut Stage) -> (i32, i32) {
     (failover, wait_answer(stage, None))
 }
 
-/// Waits until the balancer answers, as another process than `before`. Returns the process.
+/// Waits until a balancer process other than `before` responds, and returns its pid.
 fn wait_answer(stage: &Stage, before: Option<i32>) -> i32 {
     let answers = || {
         let pid = stage.lab.read(1, PID_FILE).trim().parse().ok()?;
@@ -87,7 +87,7 @@ fn wait_answer(stage: &Stage, before: Option<i32>) -> i32 {
     until("a balancer that answers", answers)
 }
 
-/// Waits until the state of a real server satisfies.
+/// Waits until `satisfies` accepts the state of a real server.
 fn wait_real(stage: &Stage, name: &str, satisfies: impl Fn(&Value) -> bool) -> Value {
     let real = || {
         let all = stage.try_ask(&["server", "list"])?;
@@ -171,7 +171,7 @@ fn killed(stage: &mut Stage) {
 
 fn often(stage: &mut Stage) {
     let (failover, mut balancer) = start_both(stage);
-    // At once, after a second, after two seconds.
+    // The restart delays are zero, one second and two seconds.
     for _ in 0..3 {
         send(balancer, Signal::SIGKILL);
         balancer = wait_answer(stage, Some(balancer));
@@ -179,7 +179,7 @@ fn often(stage: &mut Stage) {
     stage.wait_line("restarting the balancer role in 2 s");
     assert_eq!(stage.wait_pid("/run/vrrp.pid"), failover);
     assert_eq!(stage.removals(), 0);
-    // In the longer pause that begins now, a stop does not wait, and cleans up.
+    // A stop during the next, longer delay does not wait for it, and cleans up.
     send(balancer, Signal::SIGKILL);
     stage.wait_line("restarting the balancer role in 4 s");
     assert_eq!(stage.stop(), 0);
@@ -206,7 +206,7 @@ fn no_respawn(stage: &mut Stage) {
     stage.wait_advert();
     assert!(stage.daemon().running());
     assert_eq!(stage.stop(), 0);
-    // When it was the only one, nothing is left to run for.
+    // If the balancer was the only role, the daemon exits.
     stage.launch(SERVERS, &["-R"]);
     send(wait_answer(stage, None), Signal::SIGKILL);
     assert_eq!(stage.exit_status(), 1);
@@ -227,14 +227,14 @@ fn supervisor(stage: &mut Stage) {
     wait_gone(failover);
     wait_gone(balancer);
     stage.wait_no_vip();
-    // The next ones hold the pid files, whatever is left of the last.
+    // The new processes take over the stale pid files.
     let (next, balancer) = start_both(stage);
     let roles = stage.daemon().roles();
     assert!(roles.contains(&next) && roles.contains(&balancer), "{roles:?}");
 }
 
 fn waiting(stage: &mut Stage) {
-    // Another daemon's process stands in the balancer's pid file and stays.
+    // The balancer's pid file names a running process of another daemon.
     stage.write("/run/other.conf", "");
     let other = ["-n", "-G", "-f", "/run/other.conf", "-p", "/run/other.pid"];
     let _other = Reaped(stage.spawn("keepalived", &other, &[]));
@@ -243,7 +243,7 @@ fn waiting(stage: &mut Stage) {
     stage.launch(&both(), &[]);
     stage.wait_vip();
     assert_eq!(stage.daemon().roles().len(), 1);
-    // After some seconds it does without the pid file.
+    // After a few seconds the balancer starts without its pid file.
     let answers = || stage.try_ask(&["status"])?["balancing"]["node"]["pid"].as_u64();
     let balancer = until("a balancer that answers", answers);
     assert_ne!(balancer, u64::try_from(pid).expect("a process id"));
@@ -264,7 +264,7 @@ fn without_ipvs(stage: &mut Stage) {
     let told = text(&status.stdout);
     assert_eq!(told.contains("load balancing is unavailable"), !there, "{told}");
     assert_eq!(told.contains("remedy:") && told.contains("modprobe ip_vs"), !there, "{told}");
-    // Its checks run all the same, and so does VRRP.
+    // The checks and VRRP run even without IPVS.
     wait_real(stage, SICK, |r| r["state"] == "DOWN");
     stage.wait_advert();
     let retried = stage.run("standfast", &["server", "retry"]);
@@ -299,7 +299,7 @@ fn without_servers(stage: &mut Stage) {
 }
 
 fn alone(stage: &mut Stage) {
-    // In the background: it returns when the balancer is ready.
+    // In the background, the command returns once the balancer is ready.
     stage.write(CONFIG_PATH, SERVERS);
     let output = stage.run("keepalived", &["-G", "-f", CONFIG_PATH]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
@@ -310,7 +310,7 @@ fn alone(stage: &mut Stage) {
     let told = text(&status.stdout);
     assert!(told.contains("[198.51.100.100]:tcp:80") && told.contains("(generation 1,"), "{told}");
     assert!(!told.contains("vrrp_instance"), "{told}");
-    // A machine without IPVS, or with one: nothing of it ends the daemon.
+    // The daemon keeps running with or without IPVS.
     wait_real(stage, SICK, |r| r["state"] == "DOWN");
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
@@ -324,7 +324,7 @@ fn reload(stage: &mut Stage) {
     stage.reload(&both());
     let balancer = wait_answer(stage, None);
     let role = stage.wait_pid("/run/vrrp.pid");
-    // One that stays is told and not started again.
+    // A balancer that is still needed is reconfigured, not restarted.
     let since = stage.reload(&both().replace("lb_algo rr", "lb_algo wrr"));
     stage.wait_line_since("Reload complete", since);
     let list = || stage.try_ask(&["server", "list"]).unwrap_or_default();
@@ -340,7 +340,7 @@ fn reload(stage: &mut Stage) {
     wait_answer(stage, Some(balancer));
     let again = stage.ask(&["status"]);
     assert_eq!(again["balancing"]["node"]["restarts"], 0);
-    // The same with the other role: what it held goes, the balancer stays.
+    // Removing the failover role releases its addresses and leaves the balancer running.
     let balancer = stage.wait_pid(PID_FILE);
     stage.reload(SERVERS);
     stage.wait_no_vip();
@@ -351,7 +351,7 @@ fn reload(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
 }
 
-/// The virtual address is there with two prefixes for a moment. The other one goes while nobody watches.
+/// One virtual address briefly exists with two prefixes. The other is removed while `ha_suspend` is off.
 fn suspended(stage: &mut Stage) {
     let ip = |stage: &Stage, line: &str| stage.lab.node(1).command(line).expect("ip");
     let reload = |stage: &Stage, config: &str| {
@@ -377,7 +377,7 @@ fn suspended(stage: &mut Stage) {
     stage.wait_line_since("Activating healthcheckers for VS [198.51.100.99]", since);
 }
 
-/// Kills the balancer. The next ones fail at this call to the system, until the log has this line.
+/// Kills the balancer, and makes this system call fail for its successors until the log has `line`.
 fn restart_without(stage: &Stage, call: &str, line: &str) {
     let _tracer = deny(stage.wait_pid("/run/keepalived.pid"), call);
     send(stage.wait_pid(PID_FILE), Signal::SIGKILL);
@@ -393,7 +393,7 @@ fn short(stage: &mut Stage) {
 
 fn few_threads(stage: &mut Stage) {
     let (_, before) = start_both(stage);
-    // The first two are for the journal and for scripts.
+    // The first two threads are for the journal and for scripts.
     restart_without(stage, "clone3:when=3+", "status and commands are unavailable");
     wait_answer(stage, Some(before));
 }
@@ -419,7 +419,7 @@ fn files(stage: &mut Stage) {
     stage.launch(&both(), &["-p", "/run/a.pid", "-r", "/run/b.pid", "-c", "/run/c.pid"]);
     stage.wait_vip();
     let pid = stage.wait_pid("/run/c.pid");
-    // The API is beside the supervisor's.
+    // The API socket is next to the supervisor's pid file.
     let snapshot = stage.ask(&["status", "--socket", "/run/a.sock"]);
     assert_eq!(snapshot["balancing"]["node"]["pid"], pid);
     assert!(snapshot["instances"].is_array());
@@ -470,7 +470,7 @@ fn priorities(stage: &mut Stage) {
     }
 }
 
-/// Gives an order that is to be taken.
+/// Runs a `standfast server` command that must succeed.
 fn ordered(stage: &Stage, words: &[&str]) {
     let words: Vec<&str> = ["server"].into_iter().chain(words.iter().copied()).collect();
     let output = stage.run("standfast", &words);

@@ -72,7 +72,7 @@ impl Link {
         self.client.read_exact(&mut [0]).expect("the response");
     }
 
-    /// Both sides learn of the end although they send nothing.
+    /// Asserts that both sides see the connection end although they send nothing.
     #[track_caller]
     fn expect_closed(mut self) {
         expect_end(&mut self.client);
@@ -225,7 +225,7 @@ fn a_stop_waits_for_a_request(stage: &mut Stage) {
     assert_eq!(stage.exit_status(), 0);
 }
 
-/// The idle connection makes the stop last longer than the proxy would wait for a daemon that says nothing.
+/// The idle connection makes the stop last longer than the proxy would wait for an unresponsive daemon.
 fn a_stopped_proxy_waits_for_a_request(stage: &mut Stage) {
     let mut proxy = start_proxy(stage);
     stage.start(&config_with("track_proxy"));

@@ -82,7 +82,7 @@ fn backup_wakes(stage: &mut Stage) {
     stage.start_second(&config.replace("priority 200", "priority 100"));
     let backup = stage.lab.daemon(2);
     let role = backup.roles()[0];
-    // It is stopped while it waits, not while it reads an advert.
+    // Stop the role while it sleeps, not while it reads an advert.
     let stat = || std::fs::read_to_string(format!("/proc/{role}/stat")).ok();
     assert!(wait_until(LIMIT, || stat().filter(|it| it.contains(") S "))).is_some());
     for (signal, adverts) in [(Signal::SIGSTOP, 6), (Signal::SIGCONT, 1)] {
@@ -106,7 +106,7 @@ fn master_wakes(stage: &mut Stage) {
     assert_eq!(stage.lines("lower priority"), 0);
 }
 
-/// The role reads in one go that one reason has ended and that another has begun.
+/// The role learns in one batch of events that one fault has ended and another has started.
 fn fault_wakes(stage: &mut Stage) {
     stage.start(&CONFIG.replace("version 3", "version 3\n track_interface {\n lo\n }"));
     let role = stage.wait_role(None);
@@ -150,7 +150,7 @@ fn short_limit(stage: &mut Stage) {
     assert_eq!(limit.split_whitespace().nth(4), Some("10000000"), "{limit}");
 }
 
-/// A master that is watched must answer within a fifth of a second, also on a busy machine.
+/// A master that BFD monitors must respond within 200 ms, even on a busy machine.
 fn punctual(stage: &mut Stage) {
     if !stage.allows_realtime() {
         return;
@@ -187,7 +187,7 @@ fn wait_realtime(role: i32) {
     until("the role has a real-time priority", raised);
 }
 
-/// Why a script fails, and what happened: told before a crash and after it.
+/// A script's failure reason and the event history are reported both before and after a crash.
 fn memory(stage: &mut Stage) {
     let script = "vrrp_script chk {\n script \"/bin/sh -c 'echo the reason >&2; exit 3'\"\n \
                   interval 1\n weight -5\n user root\n}\n";
@@ -212,7 +212,7 @@ fn memory(stage: &mut Stage) {
     assert!(events.contains("Entering MASTER STATE"), "{events}");
 }
 
-/// Addresses and instances that only the old file has go, the others stay.
+/// Addresses and instances that only the old file has are removed, and the others stay.
 fn dead_at_a_reload(stage: &mut Stage) {
     let more = CONFIG.replace("100.100/24\n", "100.100/24\n 198.51.100.101/24\n");
     let other = CONFIG.replace("instance A", "instance B").replace(" 51", " 52");
@@ -221,7 +221,7 @@ fn dead_at_a_reload(stage: &mut Stage) {
     let held = |address| stage.lab.wait_address(1, address, true, Duration::ZERO, LIMIT);
     assert!(held(second).is_some() && held(third).is_some());
     let role = stage.wait_role(None);
-    // The supervisor hears of both at once.
+    // The supervisor learns of the crash and the reload at the same time.
     send(stage.daemon().pid(), Signal::SIGSTOP);
     send(role, Signal::SIGKILL);
     wait_gone(role);
@@ -232,7 +232,7 @@ fn dead_at_a_reload(stage: &mut Stage) {
         assert!(gone.is_some(), "{address} is still there");
     }
     assert_eq!(stage.removals(), 0, "the address blinked");
-    // The others need not wait for the instance that is gone.
+    // The removed instance sends priority 0, so that its peers do not have to wait.
     let released = |advert: &lab::packet::Advert| advert.vrid == 52 && advert.priority == 0;
     assert!(stage.lab.wait_advert(1, since, LIMIT, released).is_some());
     assert_eq!(stage.stop(), 0);
@@ -254,7 +254,7 @@ fn often(stage: &mut Stage) {
     assert!(!stage.exists("/run/keepalived.pid") && !stage.exists("/run/vrrp.pid"));
 }
 
-/// After some seconds another node has the address.
+/// The address is released, because another node takes over after a few seconds.
 fn no_room(stage: &mut Stage) {
     stage.start(CONFIG);
     let role = stage.wait_role(None);
@@ -267,7 +267,7 @@ fn no_room(stage: &mut Stage) {
     let since = stage.lab.now();
     limit_files(supervisor, 1024);
     stage.wait_role(Some(role));
-    // It does not go on as the MASTER that it was.
+    // The new role does not resume as MASTER.
     stage.wait_line_since("(A) Entering BACKUP STATE (init)", since);
     assert_eq!(stage.stop(), 0);
 }
@@ -297,14 +297,14 @@ fn supervisor(stage: &mut Stage) {
     wait_gone(role);
     let last = stage.lab.adverts(1, Duration::ZERO).pop();
     assert_eq!(last.map(|(_, advert)| advert.priority), Some(0));
-    // What is left of it does not keep the next one from starting.
+    // The leftover files do not prevent the next start.
     stage.start(CONFIG);
 }
 
 fn at_once(stage: &mut Stage) {
     stage.start(CONFIG);
     let old = stage.wait_role(None);
-    // It is still there when the next one starts.
+    // The old role still exists when the next daemon starts.
     send(old, Signal::SIGSTOP);
     stage.daemon().signal(Signal::SIGKILL);
     assert!(stage.daemon().wait_exit(LIMIT).is_some());
@@ -315,7 +315,7 @@ fn at_once(stage: &mut Stage) {
     send(old, Signal::SIGKILL);
 }
 
-/// The old role waits a second for a successor. Then it tells scripts of the stop, and restores kernel settings.
+/// The old role waits a second for a successor. Then it notifies scripts of the stop and restores kernel settings.
 fn after_the_orphan(stage: &mut Stage) {
     stage.write("/run/tell", "echo $3 >> /run/told");
     let config = CONFIG
@@ -356,7 +356,7 @@ fn between(stage: &mut Stage) {
         let died = || stage.lines("the failover role died") == death;
         until("the role's death is logged", died);
     }
-    // The next life would begin 0.4 s later.
+    // The role would be restarted 0.4 s later.
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
 }
@@ -447,15 +447,15 @@ fn dont_release(stage: &mut Stage) {
     start(stage, &["-V"]);
     stop_without_a_cleaner(stage);
     assert!(is_there(stage), "the supervisor has removed it");
-    // Nobody has asked for this end.
+    // A crash is not a requested stop, so `-V` does not apply.
     start(stage, &["-V", "-R"]);
     send(stage.wait_role(None), Signal::SIGKILL);
     assert_eq!(stage.exit_status(), 1);
     assert!(!is_there(stage));
 }
 
-/// The role hangs at the stop, and the process that is to clean up ends before its `main`: it finds one of its
-/// libraries empty.
+/// Stops the daemon while the role hangs, and makes the cleanup process fail before `main` by hiding one of its
+/// libraries.
 fn stop_without_a_cleaner(stage: &Stage) {
     let role = stage.wait_role(None);
     let maps = std::fs::read_to_string(format!("/proc/{role}/maps")).expect("it runs");
@@ -483,7 +483,7 @@ fn left_on_vmac(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-/// `killall` sends it to each process of that name.
+/// `killall -HUP` signals every process of that name, including a role that is starting.
 fn signal_at_start(stage: &mut Stage) {
     stage.start(CONFIG);
     let (role, since) = (stage.wait_role(None), stage.lab.now());

@@ -43,7 +43,7 @@ pub(crate) const TESTS: &[Test] = &[
 
 const PATH: &str = "/run/k.conf";
 
-/// Names of the errors, the first one first.
+/// The names of the errors that `doctor` reports, in its order.
 fn errors(stage: &Stage) -> Vec<String> {
     stage.write(PATH, CONFIG);
     let output = stage.run("standfast", &["doctor", "--json", PATH]);
@@ -135,7 +135,7 @@ fn gateway(stage: &mut Stage) {
     let said = || text(&stage.run("standfast", &["doctor", PATH]).stdout);
     run("mkdir -p /run/etc/network/interfaces.d");
     run("mount --bind /run/etc /etc");
-    // A machine may need none.
+    // A machine does not have to have a default route.
     let unused = "iface eth1 inet static\n gateway 203.0.113.254\n# gateway 198.51.100.253\n";
     stage.write("/run/etc/network/interfaces", unused);
     assert!(!said().contains("no-default-route"), "{}", said());
@@ -151,7 +151,7 @@ fn gateway(stage: &mut Stage) {
     assert!(!said().contains("no-default-route"), "{}", said());
 }
 
-/// What is said of a machine with this haproxy.cfg too, as JSON.
+/// The JSON report of `doctor` with this haproxy.cfg too.
 fn with_proxy(stage: &Stage, text: &str) -> String {
     stage.write(PATH, CONFIG);
     stage.write("/run/h.cfg", text);
@@ -182,7 +182,7 @@ fn unreachable(stage: &mut Stage) {
 }
 
 fn linked(stage: &mut Stage) {
-    // This is no proxy, and so no rival of ours.
+    // An exporter is not a proxy, so it is not a conflict.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy_exporter").expect("a program");
     let _other = Reaped(stage.spawn("../haproxy_exporter", &["60"], &[]));
     unreachable_as(stage, "haproxy-internal");
@@ -191,7 +191,7 @@ fn linked(stage: &mut Stage) {
 fn unreachable_as(stage: &mut Stage, name: &str) {
     stage.start(CONFIG);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
-    // As the packages have it: so the program is known as ours.
+    // A symlink, as in the packages, so that the program is recognised as Standfast.
     stage.lab.node(1).command(&format!("ln -s lab/standfast /run/{name}")).expect("a link");
     let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
     let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
@@ -199,7 +199,7 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     let comm = format!("/proc/{}/comm", proxy.0.id());
     let has_name = || std::fs::read_to_string(&comm).ok().filter(|it| it.starts_with("haproxy"));
     until("it serves", has_name);
-    // So the master cannot make it again.
+    // Prevent the master from recreating the socket.
     let hidden = socket.with_file_name(format!(".proxy-{}.sock", proxy.0.id()));
     std::fs::create_dir(hidden).expect("a folder");
     std::fs::remove_file(&socket).expect("its socket");
@@ -220,7 +220,7 @@ fn other_router(stage: &mut Stage) {
         stage.lab.node(1).command(line).expect(line);
     }
     let _ours = Reaped(stage.spawn("../ours/keepalived", &["-n", "-f", PATH], &[]));
-    // It has the name and the command line of the original.
+    // This process has the name and the command line of the original Keepalived.
     let _other = Reaped(stage.spawn("../keepalived", &["-f", "/run/o.conf"], &[]));
     let is_rival = |text: &str| {
         stage.write("/run/o.conf", text);
@@ -258,7 +258,7 @@ fn stalled(stage: &mut Stage) {
         "global\n nbthread 1\n lua-load /run/h.lua\nlisten web\n bind :80\n tcp-request content lua.read\n",
     );
     let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
-    // Its first client stops it, as soon as it listens.
+    // The first client blocks the proxy's only thread.
     let connect = || stage.lab.node(1).run(|| std::net::TcpStream::connect(("127.0.0.1", 80)));
     let _client = until("it listens", || connect().ok());
     let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
@@ -274,7 +274,7 @@ fn missing(stage: &mut Stage) {
     assert!(!status().contains("! haproxy"), "{}", status());
     drop(proxy);
     until_has("! haproxy: the proxy cannot be reached", status);
-    // The way back: another program of this name serves.
+    // After a switch back to HAProxy, another program of this name serves.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     until("no error is left", || errors(stage).is_empty());
@@ -313,9 +313,9 @@ fn stopped(stage: &mut Stage) {
     send(proxy.0.id().try_into().expect("a pid"), Signal::SIGTERM);
     let stopped = "was stopped, and this node is MASTER";
     until_has(stopped, top);
-    // No service is enabled that should run it.
+    // Not an error, because no enabled service should run the proxy.
     assert!(errors(stage).is_empty());
-    // The way back: another program of this name serves. One in a container does not count.
+    // After a switch back to HAProxy, another program of this name serves. One in a container does not count.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let unshare = || Command::new("unshare").args(["--net", "/run/haproxy", "60"]).spawn();
     let apart = Reaped(stage.lab.node(1).run(unshare).expect("it starts"));
@@ -373,7 +373,7 @@ fn neighbour(stage: &mut Stage) {
     wait_serving(stage, &ours, "web");
     let _elsewhere = original("127.0.0.2:80");
     assert!(errors(stage).is_empty());
-    // With a second one of ours, on a socket that the original has too.
+    // A second Standfast proxy shares a socket with the original HAProxy.
     let socket = node.run(|| std::net::TcpListener::bind("127.0.0.1:81")).expect("a port");
     let holder = |program: &'static str, arguments: &'static [&str]| {
         let socket = std::os::fd::OwnedFd::from(socket.try_clone().expect("a descriptor"));
@@ -522,7 +522,7 @@ fn expired(stage: &mut Stage) {
             "{said}"
         );
     }
-    // The authority has a new key, `next`.
+    // The CA has a new key, `next`.
     for (files, told) in [
         ("ca-file /run/next.crt crl-file /run/keys.crl", [false, false]),
         ("ca-file /run/next.crt ca-verify-file /run/new.crt crl-file /run/keys.crl", [true, false]),
@@ -569,7 +569,7 @@ fn healthy(stage: &mut Stage) {
     let output = stage.run("standfast", &["doctor", PATH]);
     let said = crate::stage::text(&output.stdout);
     assert!(said.contains("passed: ") && said.contains("firewall"), "{said}");
-    // What could not be looked at is not fine.
+    // What could not be checked is not reported as passed.
     stage.write("/run/h.cfg", "global\n nonsense\n");
     let said = crate::stage::text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
     assert!(said.contains("not checked: certificates"), "{said}");

@@ -43,7 +43,7 @@ fn version_and_help(stage: &mut Stage) {
         let output = stage.run("keepalived", &[option]);
         assert_eq!(output.status.code(), Some(0));
         let answer = text(&output.stderr);
-        // What exporters and configuration management look at: the second word of line 1.
+        // Exporters and configuration management parse the second word of the first line.
         let version = answer.split(' ').nth(1).expect("words");
         assert!(version.starts_with("v2.") && version.split('.').count() == 3, "{answer}");
         assert!(answer.contains("Standfast v") && answer.ends_with('\n'), "{answer}");
@@ -134,7 +134,7 @@ fn config_test(stage: &mut Stage) {
         assert_eq!(output.status.code(), Some(status));
         assert!(output.stderr.is_empty(), "with a log file it is silent");
     }
-    // A pattern stands for all files that it matches.
+    // A pattern expands to all files that it matches.
     stage.write("/run/1.part", CONFIG);
     assert_eq!(stage.run("keepalived", &["-t", "-f", "/run/*.part"]).status.code(), Some(0));
     let silent = stage.run("keepalived", &["--config-test=/dev/null", "-f", "/run/*.part"]);
@@ -210,7 +210,7 @@ fn check(stage: &mut Stage) {
     assert_eq!(stage.run("standfast", &["check", "--pair", "a.conf"]).status.code(), Some(2));
 }
 
-/// What a shell prints on n1, with our programs in its path.
+/// The output of a shell command on n1, with our programs in its PATH.
 fn shell(stage: &Stage, line: &str, input: &str) -> String {
     let line = format!("PATH=$PATH:/run/lab; cd /run; {line}");
     stage.lab.node(1).feed(&["bash", "-c", &line], input).expect("a shell")
@@ -229,7 +229,7 @@ fn interpreter(stage: &mut Stage) {
     assert!(late.contains("warning[SF0710]: /run/chk does not start with `#!`"), "{late}");
     let program = shell(stage, "cp /bin/true chk; standfast check a.conf || true", "");
     assert!(!program.contains("SF0710"), "{program}");
-    // Who swaps the program without `check` reads it in the log, once for each file.
+    // A user who switches programs without running `check` gets the warning in the log, once per file.
     shell(stage, "echo true > told; chmod +x told", "");
     let notify = "{\n notify /run/told root\n notify_stop /run/told root\n";
     stage.start(&format!("{script}{}", tracking.replacen("{\n", notify, 1)));
@@ -289,7 +289,7 @@ fn dump_files(stage: &mut Stage) {
     wait("/tmp/keepalived.data", "VRRP Instance = A");
     send(pid, Signal::SIGUSR2);
     wait("/tmp/keepalived.stats", "VRRP Instance: A");
-    // Numbers beyond the classic ones, as `--signum` tells them.
+    // Real-time signals, by the numbers that `--signum` prints.
     let by_number = |number: &str| {
         let words = format!("kill -{number} {pid}");
         stage.shell(&words);
@@ -350,7 +350,7 @@ fn questions(stage: &mut Stage) {
 fn handover(stage: &mut Stage) {
     let slow = slow_config();
     stage.start(&format!("{slow}vrrp_sync_group G {{\n group {{\n A\n }}\n}}\n"));
-    // Nobody is there to take over.
+    // There is no other node to take over.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
     assert_eq!(output.status.code(), Some(1));
@@ -358,14 +358,14 @@ fn handover(stage: &mut Stage) {
     assert!(told.contains("no node took over within") && told.contains("A stays MASTER"), "{told}");
     stage.wait_line("handover failed");
     assert_eq!(stage.removals(), 0);
-    // A sync group stands for its members.
+    // A sync group's name selects its members.
     let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
     assert!(told.contains("A stays MASTER"), "{told}");
     let told = text(&stage.run("standfast", &["explain", "G"]).stdout);
     assert!(told.starts_with("G is MASTER: a sync group of A\n\nA is MASTER since"), "{told}");
 
     stage.start_second(&slow.replace("200", "100"));
-    // It is BACKUP for certain once it has heard us.
+    // The second node is certainly BACKUP once it has received an advert.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
     assert!(output.status.success(), "{}", text(&output.stderr));

@@ -42,7 +42,7 @@ fn told(stage: &Stage, words: &[&str]) -> String {
     text(&output.stdout)
 }
 
-/// Whether the text has these parts one after the other, wherever its lines are broken.
+/// Asserts that the text has these parts in order, ignoring line breaks.
 #[track_caller]
 pub(crate) fn in_order(text: &str, parts: &[&str]) {
     let plain = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -72,7 +72,7 @@ fn life(stage: &mut Stage) {
     in_order(
         &all,
         &[
-            // All this within a second is one incident, whose cause comes first.
+            // Events within one second form one incident, whose cause comes first.
             "the failover role died: signal: 9",
             "the failover role of Standfast",
             "A BACKUP → MASTER because no advert was received from a master",
@@ -103,7 +103,7 @@ fn nodes(stage: &mut Stage) {
     let slow = slow_config();
     stage.start(&named("lb1", &slow));
     stage.start_second(&named("lb2", &slow.replace("priority 200", "priority 100")));
-    // It has heard the master.
+    // Wait until n2 has received an advert from the master.
     until_has("master-changed", || stage.lab.read(2, JOURNAL));
     assert_eq!(stage.stop(), 0);
     until_has("\"to\":\"MASTER\"", || stage.lab.read(2, JOURNAL));
@@ -119,7 +119,7 @@ fn killed(stage: &mut Stage) {
     stage.start(CONFIG);
     until_has("\"to\":\"MASTER\"", || stage.lab.read(1, JOURNAL));
     let role = stage.wait_role(None);
-    // The role first, so that it cannot say a last word.
+    // Stop the role first, so that it cannot write a final event.
     send(role, Signal::SIGSTOP);
     stage.daemon().signal(Signal::SIGKILL);
     assert!(stage.daemon().wait_exit(LIMIT).is_some());
@@ -128,7 +128,7 @@ fn killed(stage: &mut Stage) {
     stage.start(CONFIG);
     assert_eq!(stage.stop(), 0);
     let all = told(stage, &["timeline"]);
-    // Both lives may be one incident.
+    // Both runs may be grouped into one incident.
     in_order(&all, &["killed before it could stop: nothing was written after"]);
     in_order(&all, &["BACKUP → MASTER"]);
 }
@@ -142,7 +142,7 @@ fn webhook(stage: &mut Stage) {
          webhook_secret /run/secret\n}}\n{CONFIG}"
     );
     stage.write("/run/secret", "a secret\n");
-    // Nobody listens during the first life.
+    // The receiver is down during the first run.
     stage.start(&config);
     assert_eq!(stage.stop(), 0);
     let events = receive(stage, port);
@@ -224,7 +224,7 @@ fn later_format(stage: &mut Stage) {
 
 fn late_journal(stage: &mut Stage) {
     stage.start(CONFIG);
-    // The journal has the first thread of a role.
+    // The journal's thread is the first that a role starts.
     let _shortage = deny(stage.wait_pid("/run/keepalived.pid"), "clone3:when=1");
     send(stage.wait_pid("/run/vrrp.pid"), Signal::SIGKILL);
     stage.wait_line("the journal cannot be written yet");
@@ -260,7 +260,7 @@ fn late_alerts(stage: &mut Stage) {
     until("a connection for the alert", || mail.accept().ok());
 }
 
-/// A server for webhooks: the signed events that it gets.
+/// Starts a webhook receiver, and returns the signed events that it gets.
 fn receive(stage: &Stage, port: u16) -> Receiver<serde_json::Value> {
     let (tell, events) = channel();
     stage.lab.node(1).run(move || {
@@ -296,7 +296,7 @@ fn start_proxy(stage: &Stage, more: &[&str]) -> Reaped {
     Reaped(stage.spawn("haproxy", &words, &[]))
 }
 
-/// The proxy's journal, once it has so many events of a kind.
+/// The proxy's journal, once it has `count` events of this kind.
 fn wait_proxy_events(stage: &Stage, kind: &str, count: usize) -> Vec<serde_json::Value> {
     let read = || {
         let text = stage.lab.read(1, "/run/lib/proxy.journal");
@@ -333,7 +333,7 @@ fn followed(stage: &mut Stage) {
     assert_eq!(next_of_proxy(&old), "started");
     stage.write(CONFIG_PATH, &config(8002));
     told(stage, &["reload"]);
-    // What is only written does not count.
+    // A change that has not been reloaded has no effect.
     stage.write(CONFIG_PATH, &config(8003));
     send(proxy.0.id().cast_signed(), Signal::SIGTERM);
     assert_eq!(next_of_proxy(&new), "stopping");

@@ -105,7 +105,7 @@ fn already_running(stage: &mut Stage) {
     assert_eq!(output.status.code(), Some(0));
     assert!(stage.daemon().running());
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), stage.daemon().pid());
-    // Start scripts do this. The pid file of the role is still there.
+    // Start scripts remove this file. The role's pid file still exists.
     stage.lab.node(1).command("rm /run/keepalived.pid").expect("rm");
     let output = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
     assert_eq!(output.status.code(), Some(0));
@@ -202,7 +202,7 @@ fn full_disk(stage: &mut Stage) {
     let filled = stage.lab.node(1).run(|| {
         let words = ["-t", "tmpfs", "-o", "size=1", "full", "/run/full"];
         Command::new("mount").args(words).status()?;
-        // It takes a part of this.
+        // The write fails once the disk is full.
         let _ = std::fs::write("/run/full/filler", vec![0; 1 << 20]);
         std::io::Result::Ok(())
     });
@@ -224,7 +224,7 @@ fn instance_files(stage: &mut Stage) {
     assert!(stage.exists("/run/standfast/api_blue.sock"));
     assert_eq!(stage.stop(), 0);
 
-    // The directory is made for the roles, too.
+    // The directory is also created if only the roles use it.
     stage.lab.node(1).command("rm -rf /run/keepalived").expect("rm");
     stage.launch(&format!("instance blue\n{CONFIG}"), &["-p", "/run/blue.pid"]);
     stage.wait_pid("/run/keepalived/vrrp_blue.pid");
@@ -232,7 +232,7 @@ fn instance_files(stage: &mut Stage) {
 
 fn background(stage: &mut Stage) {
     stage.write(CONFIG_PATH, CONFIG);
-    // A relative path must go on meaning the same file.
+    // A relative path must still refer to the same file after the daemon changes its directory.
     let arguments = ["-f", "keepalived.conf", "-D", "--log-file=k.log", "-G"];
     let output = stage.run("keepalived", &arguments);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
@@ -383,7 +383,7 @@ fn missing_interface(stage: &mut Stage) {
     node.command("ip link set late1 up").expect("ip");
     node.command("ip link set late0 up").expect("ip");
     stage.wait_vip();
-    // What is missing in a new file is a mistake, and costs no address.
+    // A missing interface or address in a new file refuses the reload, and the virtual address stays.
     let config = CONFIG.replace("eth0", "late0");
     for (lines, reason) in [
         ("track_interface {\neth9\n}", "there is no interface eth9"),
@@ -414,14 +414,14 @@ fn restarted_network(stage: &mut Stage) {
     node.command("ip address flush dev eth0").expect("ip");
     wait("198.51.100.100/24");
     node.command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
-    // The virtual address goes behind the machine's own, which stays when it leaves.
+    // The virtual address becomes secondary, so that removing it keeps the machine's own address.
     wait("198.51.100.1/24 198.51.100.100/24");
     assert_eq!(stage.stop(), 0);
     assert!(addresses().contains("198.51.100.1/24"), "{}", addresses());
 }
 
 fn scripts(stage: &mut Stage) {
-    // What it brings is there for the first state.
+    // A notify script that the startup script installs is run for the first state.
     stage.write("/run/up.sh", "#!/bin/sh\necho up >> /run/told\nmv /run/kept.sh /run/notify.sh\n");
     stage.write("/run/kept.sh", "#!/bin/sh\necho $3 >> /run/states\n");
     stage.write("/run/down.sh", "#!/bin/sh\necho down >> /run/told\nexec sleep 1000\n");
@@ -465,7 +465,7 @@ fn startup_signals(stage: &mut Stage) {
     stage.wait_vip();
     assert_eq!(stage.stop(), 0);
 
-    // Before the script: the file has been read, and is being taken apart.
+    // A signal before the script, while the file is being parsed.
     let long = format!("{CONFIG}{}", "# a comment\n".repeat(100_000));
     let daemon = confined(stage, "", &long);
     let pid = daemon.0.id();
@@ -519,7 +519,7 @@ fn service_manager(stage: &mut Stage) {
     socket.set_read_timeout(Some(LIMIT)).expect("a time-out");
     let wait = |wanted: &str| {
         let mut buffer = [0; 4096];
-        // Bounded: the daemon says only so much.
+        // The daemon sends far fewer messages than this.
         for _ in 0..100 {
             let length = match socket.recv(&mut buffer) {
                 // The kernel does not restart a call on a socket with a timeout.
@@ -541,11 +541,11 @@ fn service_manager(stage: &mut Stage) {
     let mut child = Reaped(child);
     let pid = i32::try_from(child.0.id()).expect("a process id");
     wait("READY=1");
-    // Scripts do not learn of its socket.
+    // Scripts do not inherit `NOTIFY_SOCKET`.
     let told = || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() == 2);
     assert_eq!(until("both scripts have run", told), "up\nmaster\n");
     for config in [CONFIG, "vrrp_instance A {\n"] {
-        // A reload that is refused ends as well.
+        // A refused reload also ends with READY=1.
         stage.write(CONFIG_PATH, config);
         send(pid, Signal::SIGHUP);
         wait("RELOADING=1");
@@ -563,7 +563,7 @@ fn empty_file(stage: &mut Stage) {
     assert!(stage.daemon().running());
     assert_eq!(stage.daemon().roles(), Vec::<i32>::new());
     until_has("no virtual IP", || text(&stage.run("standfast", &["status", "--check"]).stdout));
-    // The first instance may come by a reload.
+    // A reload can add the first instance.
     stage.reload(CONFIG);
     stage.wait_vip();
     assert_eq!(stage.stop(), 0);

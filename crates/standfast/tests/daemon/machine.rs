@@ -54,11 +54,11 @@ fn script(stage: &mut Stage) {
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("assuming that it is unchanged", since);
     wait_unrunnable(stage, true);
-    // One that never was there is misspelt: it would make the node unfit.
+    // A script that never existed is probably misspelt, and would make the node unfit.
     let since = stage.reload(&config.replace("check.sh", "chek.sh"));
     stage.wait_line_since("Reload refused", since);
     stage.wait_vip();
-    // It is run as before once it is there.
+    // The script runs as before once it is back.
     script(stage);
     stage.wait_no_vip();
 }
@@ -69,7 +69,7 @@ fn written_script(stage: &mut Stage) {
 }
 
 fn replaced_script(stage: &mut Stage) {
-    // As `install` leaves it until it has been written.
+    // `install` leaves this mode until it has written the file.
     bears(stage, |path| chmod(path, 0o600));
 }
 
@@ -96,7 +96,7 @@ fn unrunnable_script(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
 }
 
-/// As a playbook for hardening does it, on all nodes at once.
+/// A hardening playbook may do this on all nodes at once.
 fn unreachable_script(stage: &mut Stage) {
     let folder = stage.lab.node(1).outside("/run/checks");
     std::fs::create_dir(&folder).expect("it is new");
@@ -111,7 +111,7 @@ fn unreachable_script(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
 }
 
-/// As a playbook does that gives it another name, and reloads at its end.
+/// A playbook may rename the script, and reload only at its end.
 fn removed_script(stage: &mut Stage) {
     std::fs::remove_file(start_with_checks(stage)).expect("it is there");
     wait_unrunnable(stage, true);
@@ -139,7 +139,7 @@ fn removed_and_renamed_script(stage: &mut Stage) {
 }
 
 fn search_in_vain(stage: &mut Stage) {
-    // From its first run on the check has another mode than the supervisor knows.
+    // After its first run, the check has a different mode than the supervisor saw.
     stage.write("/run/check.sh", "#!/bin/sh\nchmod 700 $0\nexit 1\n");
     let head = "global_defs {\n script_user root\n enable_script_security\n}\n\
                 vrrp_script check {\n script /run/check.sh\n timeout 20\n}\n";
@@ -148,7 +148,7 @@ fn search_in_vain(stage: &mut Stage) {
     stage.wait_line("Entering FAULT STATE");
     stage.wait_line("users or keys take effect at the next reload");
     assert!(state(stage).contains("fault"), "{}", state(stage));
-    // The search goes on.
+    // The daemon keeps retrying the missing script.
     stage.write("/run/absent.sh", "#!/bin/sh\n");
     stage.wait_line("users or keys have been found");
 }
@@ -195,7 +195,7 @@ fn script_at_a_crash(stage: &mut Stage) {
     wait_unrunnable(stage, true);
 }
 
-/// The address stays for three runs while this is done to a check.
+/// Asserts that the address stays for three runs after `change` is applied to a check.
 fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
     let _held = change(&start_with_checks(stage));
     stays_for_three_runs(stage);
@@ -250,10 +250,10 @@ fn key(stage: &mut Stage) {
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("keeping the previous key", since);
     assert!(state(stage).contains("master"), "{}", state(stage));
-    // Another program would not have it.
+    // A new process after an upgrade would not have the key.
     let told = text(&stage.run("standfast", &["upgrade"]).stderr);
     assert!(told.contains("would fail to start: key /run/key"), "{told}");
-    // Also for the next life.
+    // A restarted role keeps the key too.
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
@@ -264,7 +264,7 @@ fn key(stage: &mut Stage) {
 fn late_key(stage: &mut Stage) {
     stage.launch(&with_key("/run/key"), &["-D"]);
     stage.wait_line("key 1 in /run/key");
-    // What this program misses too hinders no other one.
+    // A key that the running program also lacks does not block an upgrade.
     let told = stage.run("standfast", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     stage.write("/run/key", KEY);
@@ -285,7 +285,7 @@ fn new_key(stage: &mut Stage) {
 
 fn hanging(stage: &mut Stage) {
     stage.start(CONFIG);
-    // Who looks for a user waits for somebody who writes.
+    // A user lookup now blocks until the FIFO has a writer.
     for command in ["mkfifo /run/hangs", "mount --bind /run/hangs /etc/passwd"] {
         stage.lab.node(1).command(command).expect(command);
     }
@@ -295,7 +295,7 @@ fn hanging(stage: &mut Stage) {
     let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
     let asking = wait_until(LIMIT, asks).expect("a process that finds out");
     stage.wait_advert();
-    // The supervisor hears that as well.
+    // The supervisor still handles a crash meanwhile.
     send(role, Signal::SIGKILL);
     let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != asking);
     until("the role is started again", other);
@@ -306,7 +306,7 @@ fn hanging(stage: &mut Stage) {
 }
 
 fn overlap(stage: &mut Stage) {
-    // The missing key is looked for again, and the user with it.
+    // The missing key is looked up again, together with the user.
     let config = with_key("/run/none").replace("priority", "notify /bin/true nobody\n priority");
     stage.launch(&config, &["-D"]);
     stage.wait_line("Startup complete");
@@ -316,7 +316,7 @@ fn overlap(stage: &mut Stage) {
     }
     let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
     let asking = wait_until(LIMIT, asks).expect("a process that finds out");
-    // The supervisor hears of the reload and of that one's end at once.
+    // The supervisor learns of the reload and of the lookup's exit at the same time.
     send(stage.daemon().pid(), Signal::SIGSTOP);
     stage.write("/run/key", KEY);
     let since = stage.reload(&with_key("/run/key"));
@@ -343,7 +343,7 @@ fn descriptors(stage: &mut Stage) {
     assert_eq!(limit.expect("it ran").trim(), "900");
 }
 
-/// The timing thread would sleep meanwhile.
+/// Growing the descriptor table would block the timing thread.
 fn table(stage: &mut Stage) {
     stage.start(CONFIG);
     let status = std::fs::read_to_string(format!("/proc/{}/status", stage.wait_role(None)))

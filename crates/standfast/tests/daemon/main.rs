@@ -36,7 +36,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::stage::Stage;
 
-/// A test: its name and what happens.
+/// A test's name and function.
 type Test = (&'static str, fn(&mut Stage));
 
 fn main() -> ExitCode {
@@ -89,8 +89,8 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// The daemons inherit their surroundings, so the caller's variables (`NOTIFY_SOCKET`, `COLUMNS`, `TZ`), umask and ignored
-/// signals must not reach them.
+/// The daemons inherit their environment, so the caller's variables (`NOTIFY_SOCKET`, `COLUMNS`, `TZ`), umask and
+/// ignored signals must not reach them.
 fn restart_in_clean_environment() {
     const MARK: &str = "STANDFAST_TEST_CLEAN";
     if std::env::var_os(MARK).is_some() {
@@ -112,7 +112,7 @@ fn restart_in_clean_environment() {
 }
 
 thread_local! {
-    /// What the test of this thread panicked with.
+    /// The panic message of this thread's test.
     static COMPLAINT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 

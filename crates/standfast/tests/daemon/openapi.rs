@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// The description, and which of its answers have been seen.
+/// The OpenAPI description, and which of its responses have been seen.
 pub(crate) struct Description {
     all: Value,
     seen: BTreeSet<String>,
@@ -16,7 +16,7 @@ impl Description {
         Self { all: serde_json::from_str(text).expect("JSON"), seen: BTreeSet::new() }
     }
 
-    /// The description of a path, which may have names in it.
+    /// The description of the path that matches `target`. Paths may have parameters.
     fn path(&self, target: &str) -> (&str, &Value) {
         let path: Vec<&str> = target.split('?').next().unwrap_or_default().split('/').collect();
         let paths = self.all["paths"].as_object().expect("paths");
@@ -29,13 +29,13 @@ impl Description {
         found.map(|(name, about)| (name.as_str(), about)).unwrap_or_else(|| panic!("no {target}"))
     }
 
-    /// Checks the answer to a request.
+    /// Checks the response to a request.
     #[track_caller]
     pub(crate) fn check(&mut self, method: &str, target: &str, status: u16, body: &str) {
         let (path, about) = self.path(target);
         let status = status.to_string();
         let listed = about[method.to_lowercase()]["responses"].get(&status);
-        // Every other answer is a problem, also of methods that a path does not have.
+        // Every unlisted response is a `Problem`, also for methods that a path does not have.
         let problem = &self.all["components"]["responses"]["Problem"];
         let answer = self.resolved(listed.unwrap_or(problem));
         let (kind, content) =
@@ -60,7 +60,7 @@ impl Description {
         self.compare(&schema, data, "event").unwrap_or_else(|difference| panic!("{difference}"));
     }
 
-    /// The answers that the description names and that have not been seen.
+    /// The described responses that have not been seen.
     pub(crate) fn unseen(&self) -> Vec<String> {
         let mut unseen = Vec::new();
         for (path, methods) in self.all["paths"].as_object().expect("paths") {

@@ -131,7 +131,7 @@ fn away(stage: &mut Stage) {
     assert_missed(command(stage, 1, "disable", 2, json!({})), "unreachable", "lb2 was missed");
     for is_lost in [false, true] {
         stage.start_second(&config(2));
-        // No client has asked it anything.
+        // The node must catch up without a client's request.
         let stored = || {
             stage
                 .lab

@@ -114,7 +114,7 @@ impl Play {
         self.cluster.program(1, called).expect("it runs").pid()
     }
 
-    /// Waits until `number` holds the address and serves; what the client noticed since.
+    /// Waits until node `number` holds the address and serves. Returns the impact on the client since `since`.
     fn settled(&self, number: usize, since: Duration) -> Noticed {
         let page = format!("198.51.100.{}", number + 2);
         let served = self.client.wait(since, LIMIT, |it| it == page);
@@ -127,8 +127,8 @@ impl Play {
         noticed
     }
 
-    /// The outage since then, for a client that comes when the address has moved. A request that is in flight during the
-    /// move gets neither a response nor a reset, so the usual client may wait for its timeout.
+    /// The outage since `since`, for a client that starts once the address has moved. A request that is in flight
+    /// during the move gets neither a response nor a reset, so the regular client may wait for its timeout.
     fn noticed_after_move(&self, since: Duration) -> Noticed {
         eventually("the address moves", LIMIT, || self.has_moved(since));
         let next = visitor(&self.cluster);
@@ -136,7 +136,7 @@ impl Play {
         next.noticed(since)
     }
 
-    /// Whether a node has got the address since then.
+    /// Whether a node has acquired the address since `since`.
     fn has_moved(&self, since: Duration) -> bool {
         let moved =
             |it: &lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
@@ -149,7 +149,7 @@ impl Play {
         eventually(text, LIMIT, || contains(self.get("/v1/node"), text));
     }
 
-    /// What the API of n1 says.
+    /// The response of n1's API.
     fn get(&self, target: &str) -> String {
         let socket = self.cluster.node(1).outside(SOCKET);
         let stream = UnixStream::connect(socket).expect("the API");
@@ -158,7 +158,7 @@ impl Play {
         body
     }
 
-    /// The failure of the last server of n1's proxy, and what it did to both nodes, is one incident.
+    /// The failure of the last server of n1's proxy, and its effects on both nodes, form one incident.
     fn the_failover_is_told(&self) {
         let is_it = |incident: &Value| {
             let events = incident["events"].as_array().expect("events");
@@ -180,7 +180,7 @@ impl Play {
         eventually("the timeline has the incident", LIMIT, || {
             told().ok_or_else(|| self.get("/v1/timeline"))
         });
-        // The same for people.
+        // The text output shows the same.
         let command = format!("env STATE_DIRECTORY={STATE} /run/lab/standfast timeline");
         let text = self.cluster.node(1).command(&command).expect("a timeline");
         in_order(
@@ -201,13 +201,13 @@ impl Play {
     }
 }
 
-/// A slip in haproxy.cfg: what is served stays, and whoever asks hears why.
+/// After a typo in haproxy.cfg, the proxy keeps serving and the status reports the reason.
 fn a_refused_reload_is_told(play: &Play) {
     let program = play.cluster.program(1, "haproxy").expect("it runs");
     let good = proxy(1);
     for (text, slips) in [(good.replace("timeout client", "timeout clent"), true), (good, false)] {
         play.cluster.lab().write(1, &program.subject().config, &text).expect("a file");
-        // The daemon's reload is not the proxy's.
+        // Reloading the daemon does not reload the proxy.
         let said = play.cluster.node(1).command("/run/lab/standfast reload --dry-run");
         let said = said.expect("an answer");
         assert_eq!(said.contains("does not reload the proxy"), slips, "{said}");
@@ -239,7 +239,7 @@ fn a_misspelt_section_is_refused(play: &Play) {
     }
 }
 
-/// The client's requests, as the API of the node tells them that serves.
+/// The API of the serving node streams the client's requests.
 fn requests_are_told(play: &Play) {
     let mut api = UnixStream::connect(play.cluster.node(1).outside(SOCKET)).expect("the API");
     api.set_read_timeout(Some(LIMIT)).expect("a timeout");
@@ -252,7 +252,7 @@ fn requests_are_told(play: &Play) {
     assert_eq!(told, ["GET", "/", "web", "web", "----"], "{batch}");
 }
 
-/// `/v1/explain` answers with those parts of the proxy that have the name.
+/// `/v1/explain` responds with the parts of the proxy that have this name.
 fn parts_are_explained(play: &Play) {
     for (name, frontends) in [("web", 1), ("servers", 0), ("servers/web", 0), ("198.51.100.3", 0)] {
         let target = format!("/v1/explain?name={name}");
@@ -286,9 +286,9 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     assert!(!play.has_moved(since), "the address moved");
 }
 
-/// The proxy of n1 is told to stop while `notify_stop` runs, as at a shutdown: that is no restart.
+/// The proxy of n1 is stopped while `notify_stop` runs, as at a shutdown. That must not count as a restart.
 fn the_proxy_waits_for_a_daemon_that_stops(play: &mut Play) {
-    // On its node it has another number.
+    // The proxy has a different pid in its node's namespace.
     let status = std::fs::read_to_string(format!("/proc/{}/status", play.pid("haproxy")));
     let status = status.expect("it runs");
     let pid = status.lines().find_map(|it| it.strip_prefix("NSpid:")?.split_whitespace().last());
@@ -335,7 +335,7 @@ fn an_instance_that_is_left_outlasts_a_restart(play: &mut Play) {
     assert!(!log.iter().any(|it| it.at >= since && it.text.contains("(ALONE) Entering FAULT")));
 }
 
-/// While the instance that is left has its grace, the other one is renamed, and the VRRP role dies.
+/// While the remaining instance is in its grace period, the other one is renamed and the VRRP role dies.
 fn a_renamed_instance_returns_with_the_proxy(play: &mut Play) {
     let ended = play.cluster.program(1, "haproxy").expect("it runs").stop(LIMIT);
     assert!(ended.is_some(), "the proxy waits for ever");
@@ -349,9 +349,9 @@ fn a_renamed_instance_returns_with_the_proxy(play: &mut Play) {
     play.start_proxy();
 }
 
-/// The proxies of both nodes are restarted at the same time, as a playbook does it.
+/// The proxies of both nodes are restarted at the same time, as a playbook might do.
 fn a_restart_without_a_successor_moves_nothing(play: &mut Play, interval: &str, more: &str) {
-    // As much time as can be had for the start: 4 s of this count.
+    // Allow as much time as possible for the start. Only 4 s of this grace period apply.
     let config = vrrp(1, 150).replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
     let config = config.replace("advert_int 0.2", &format!("advert_int {interval}")) + more;
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
@@ -384,7 +384,7 @@ fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
     play.cluster.start(1, &haproxy, &proxy(1)).expect("a proxy");
 }
 
-/// The same, and the VRRP role is replaced while no proxy runs.
+/// As the previous step, but the VRRP role is replaced while no proxy runs.
 fn a_new_role_knows_that_the_backend_was_down(play: &mut Play) {
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
     play.wait_status(NO_PROXY);
@@ -405,7 +405,7 @@ fn a_deleted_socket_is_made_again(play: &Play) {
     assert!(!play.has_moved(since), "{}", play.cluster.late("the address stays"));
 }
 
-/// The part that serves dies, and the master starts another one: no failover. A refused reload is not forgotten.
+/// The worker dies and the master starts another one, without a failover. A refused reload is still reported.
 fn a_dead_worker_is_replaced(play: &Play) {
     let program = play.cluster.program(1, "haproxy").expect("it runs");
     let (lab, file) = (play.cluster.lab(), &program.subject().config);
@@ -425,7 +425,8 @@ fn a_dead_worker_is_replaced(play: &Play) {
     lab.write(1, file, &proxy(1)).expect("a file");
 }
 
-/// An operator hands over while the proxy of n1 stops. An order that comes too late is refused; one that succeeds lasts.
+/// An operator hands over while the proxy of n1 stops. A command that comes too late is refused; one that succeeds
+/// stays in effect.
 fn a_handover_outlasts_the_proxy(play: &mut Play) {
     let (node, since) = (play.cluster.node(1), play.now());
     send(play.pid("haproxy"), Signal::SIGTERM);
@@ -482,7 +483,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     a_misspelt_section_is_refused(&play);
     failing_requests_are_a_problem_and_move_nothing(&play);
 
-    // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
+    // In a planned stop the address moves first. Only a request that is in flight at that moment fails.
     let since = play.now();
     send(play.pid("haproxy"), Signal::SIGTERM);
     let noticed = play.noticed_after_move(since);
@@ -506,7 +507,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     play.settled(2, since);
     play.start_proxy();
 
-    // The part that serves hangs: its connections stay, and nobody is answered.
+    // The worker hangs: its connections stay open, but no client gets a response.
     let since = play.now();
     let workers = play.cluster.program(1, "haproxy").expect("it runs").roles();
     workers.iter().for_each(|worker| send(*worker, Signal::SIGSTOP));
@@ -518,7 +519,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     workers.iter().for_each(|worker| send(*worker, Signal::SIGCONT));
     play.settled(1, since);
 
-    // The VRRP role dies while the proxy waits for its handover, and takes part again afterwards.
+    // The VRRP role dies while the proxy waits for its handover, and rejoins the election afterwards.
     let since = play.now();
     send(play.pid("haproxy"), Signal::SIGTERM);
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
@@ -529,8 +530,8 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(ended.is_some(), "the proxy waits for ever");
     play.start_proxy();
 
-    // Its backend has no server any more: the weight decides. What follows within 1.5 s of something else
-    // would be told as a part of that.
+    // The backend loses its last server, so the weight decides. Wait first, because events within 1.5 s of each other
+    // are grouped into one incident.
     std::thread::sleep(Duration::from_secs(2));
     let since = play.now();
     play.cluster.program(3, "haproxy").expect("it runs").kill_tree();
@@ -545,7 +546,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     play.cluster.restart(3, "haproxy").expect("a web server");
     play.settled(1, play.now());
 
-    // Also to those who come after a restart.
+    // The incident is still reported after a restart.
     for called in ["keepalived", "haproxy"] {
         play.cluster.restart(1, called).expect("it starts");
     }
@@ -558,7 +559,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     a_renamed_instance_returns_with_the_proxy(&mut play);
     let draining = "announce_instance many {\n virtual_ipaddress {\n 203.0.113.80\n }\n \
                     drain_time 3\n track_proxy\n}\n";
-    // With the second the draining takes longer than the proxy waits, with the third the handover.
+    // In the second case the drain takes longer than the proxy waits, and in the third the handover does.
     for (interval, more) in [("0.2", ""), ("0.2", draining), ("3", "")] {
         a_restart_without_a_successor_moves_nothing(&mut play, interval, more);
     }

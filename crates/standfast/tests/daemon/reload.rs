@@ -168,7 +168,7 @@ fn umask(stage: &mut Stage, options: &[&str], expected: [u32; 2]) {
     holds(stage, expected[1]);
 }
 
-/// The instance tracks one thing after the other, and none of them works.
+/// The instance tracks one thing after another, all of which are down.
 fn tracks_what_is_down(stage: &mut Stage) {
     stage.lab.node(1).command("ip link add down0 type veth peer name down1").expect("ip");
     let config = |session: &str, tracker: &str, tracked: &str| {
@@ -184,7 +184,7 @@ fn tracks_what_is_down(stage: &mut Stage) {
     stage.wait_line("Entering FAULT STATE");
     for config in [
         config("new", "track_bfd", "new"),
-        // No router has tracked it at the last reload.
+        // No instance tracked this interface in the previous configuration.
         config("new", "track_interface", "down0"),
         config("new", "track_interface", "down1"),
         config("new", "track_bfd", "new"),
@@ -224,13 +224,13 @@ fn bad(stage: &mut Stage) {
     assert_eq!(stage.lines("Reload complete"), 0);
     assert_eq!(stage.wait_role(None), role);
     assert_eq!(stage.removals(), 0);
-    // And a good one afterwards is taken.
+    // A valid file is accepted afterwards.
     let since = stage.reload(&with_other());
     assert!(stage.lab.wait_address(1, OTHER, true, since, LIMIT).is_some());
 }
 
 fn old_mistakes(stage: &mut Stage) {
-    // Keepalived starts with this and so do we; then a reload with it must not be refused.
+    // Keepalived starts despite these errors and so does Standfast, so a reload must accept them too.
     let mistake = |config: &str| {
         let config = config.replace("100.100/24\n", "100.100/24\n 198.51.100.300/24\n");
         format!("frobnicate yes\n{config}")
@@ -248,7 +248,7 @@ fn rollback(stage: &mut Stage) {
         CONFIG.replace("instance A", "instance B").replace("eth0", "eth7").replace(".100/", ".7/")
     );
     stage.start(&old);
-    // Tidied up, but with a wrong address; and the attempt to correct that is wrong too.
+    // Two files without the old errors, but each with a wrong address.
     for wrong in [".10/", ".110/"] {
         let since = stage.reload(&CONFIG.replace(".100/", wrong));
         stage.wait_line_since("Reload complete", since);
@@ -278,7 +278,7 @@ fn saved(stage: &mut Stage) {
     stage.start(&config);
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
-    // The supervisor saves it when the roles have been told.
+    // The supervisor saves the file after it has sent it to the roles.
     let both = || {
         let files = std::fs::read_dir(stage.lab.node(1).outside("/run/saved")).ok()?;
         let texts = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
@@ -319,7 +319,7 @@ fn at_a_time(stage: &mut Stage) {
     };
     stage.start(&config("", CONFIG));
     stage.write(CONFIG_PATH, &config("reload_repeat", &with_other()));
-    // Its directory comes later than the daemon.
+    // The file's directory is created after the daemon has started.
     std::fs::create_dir(stage.lab.node(1).outside("/run/at")).expect("a directory");
     let since = stage.lab.now();
     soon(stage);
@@ -341,7 +341,7 @@ fn command(stage: &mut Stage) {
         (output.status.code(), told)
     };
     stage.start(&format!("{CONFIG}nonsense\n"));
-    // An error that the running text has may stay.
+    // An error that the loaded file already has is tolerated.
     stage.write(CONFIG_PATH, &format!("{}nonsense\n", with_other()));
     let (code, plan) = told(stage, &["plan", CONFIG_PATH]);
     assert!(code == Some(2) && plan.contains("198.51.100.101 is new"), "{plan}");
@@ -360,7 +360,7 @@ fn command(stage: &mut Stage) {
         assert!(code == Some(1) && refused.contains("unknown keyword `prioritty`"), "{refused}");
     }
     assert_eq!(stage.ask(&["status"])["node"]["config_generation"], 2);
-    // So does what the machine has to say: a check that is away for a moment, and a misspelt one.
+    // The commands also report problems on the machine: a check that is temporarily missing, and a misspelt one.
     let check = |path: &str| {
         let script = format!("vrrp_script c {{\n script {path}\n user root\n}}\n");
         script + &CONFIG.replace("priority", "track_script {\n c\n }\n priority")
@@ -374,7 +374,7 @@ fn command(stage: &mut Stage) {
         let (code, warned) = told(stage, words);
         assert!(code == Some(0) && warned.contains("! /run/check.sh: it does not"), "{warned}");
     }
-    // That it was accepted while nothing tracked it is no reason to run without it.
+    // A missing script that was accepted while nothing tracked it is refused once it is tracked.
     stage.write(CONFIG_PATH, &check("/run/chek.sh").replace("track_script {\n c\n }\n", ""));
     let (code, done) = told(stage, &["reload"]);
     assert_eq!(code, Some(0), "{done}");
@@ -401,7 +401,7 @@ fn other_secrets(stage: &mut Stage) {
             "geheim",
             "~ global_defs: `webhook http://127.0.0.1:9/***`: the hidden value changes",
         ),
-        // Eight bytes count.
+        // Only the first eight bytes are used.
         ("first-one", "first-onx", "nothing would change"),
     ] {
         stage.write(CONFIG_PATH, &config.replace(from, to));
@@ -443,8 +443,8 @@ fn check_log(stage: &mut Stage) {
     let since = stage.reload(&config.replace(" 51", " 999"));
     stage.wait_line_since("Reload refused", since);
     assert!(stage.lab.read(1, "/run/check.log").contains("virtual_router_id"));
-    // It is there while the reload is under way, and gone when the supervisor knows of its end, whatever the new
-    // text says.
+    // The reload file exists during the reload, and is removed when it ends, even if the new configuration names
+    // another.
     let since = stage.reload(&config.replace("/run/reloading", "/run/other"));
     stage.wait_line_since("Reload complete", since);
     assert!(!stage.lab.read(1, "/run/check.log").contains("virtual_router_id"));

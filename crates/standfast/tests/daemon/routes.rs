@@ -38,7 +38,7 @@ fn with(lines: &str) -> String {
     CONFIG.replace("version 3", &format!("version 3\n{lines}"))
 }
 
-/// Waits until the routes of ours, of both families, are as `wanted` says.
+/// Waits until `wanted` accepts Standfast's routes of both families.
 fn wait_routes(stage: &Stage, wanted: impl Fn(&str) -> bool) {
     let line = "ip -4 route show proto 18; ip -6 route show proto 18";
     until("the expected routes", || satisfies(stage.shell(line), |it| wanted(it)));
@@ -54,7 +54,7 @@ fn source(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
 }
 
-/// The source is an address of the machine, which is away for a while.
+/// The source is an address of the machine that is temporarily missing.
 fn source_later(stage: &mut Stage) {
     let address = |stage: &Stage, verb: &str, has_source: bool| {
         let line = format!("ip address {verb} 2001:db8::100/64 dev lo nodad");
@@ -81,7 +81,7 @@ fn source_later(stage: &mut Stage) {
     address(stage, "add", true);
 }
 
-/// The start removes virtual routes that may be left over, the reload those that are there.
+/// The start removes leftover virtual routes, and the reload removes the current ones.
 fn metrics(stage: &mut Stage) {
     let statics = "static_routes {\n 203.0.113.0/24 dev eth0 metric 50\n 2001:db8:5::/64 dev eth0 metric 50\n}\n";
     let virtuals = with("virtual_routes {\n 203.0.113.0/24 dev eth0\n 2001:db8:5::/64 dev eth0\n}");
@@ -96,7 +96,7 @@ fn metrics(stage: &mut Stage) {
     wait_routes(stage, are(2));
 }
 
-/// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better way to these.
+/// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better path to them.
 fn move_gateways(stage: &mut Stage) {
     let uplink = |stage: &Stage, n: u8| {
         let line = format!(
@@ -114,9 +114,9 @@ fn move_gateways(stage: &mut Stage) {
     uplink(stage, 1);
 }
 
-/// The next processes request the routes again, and the kernel has a better way to their gateways by then.
+/// Restarted roles request the routes again, when the kernel has a better path to their gateways.
 fn moved_gateway(stage: &mut Stage) {
-    // When this route is back, the role has heard of all others, and its requests for them are answered.
+    // Once this route is restored, the role has seen all other events and its requests have completed.
     let catch_up = |stage: &Stage| {
         stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
@@ -130,7 +130,7 @@ fn moved_gateway(stage: &mut Stage) {
         catch_up(stage);
         wait_routes(stage, |routes| !routes.contains("wan1"));
     }
-    // The copies of a process that did not know the way.
+    // Add the duplicates that a process would create if it did not know the device.
     stage.shell(
         "ip route prepend default via 203.0.113.9 proto 18 \
          && ip route prepend 2001:db8:5::/64 via 2001:db8:4::9 proto 18",
@@ -140,11 +140,11 @@ fn moved_gateway(stage: &mut Stage) {
     wait_routes(stage, str::is_empty);
 }
 
-/// The routes are requested again when an IPv4 address goes.
+/// The routes are requested again when an IPv4 address is removed.
 fn chosen_way(stage: &mut Stage) {
     move_gateways(stage);
     stage.shell("ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
-    // When this one is back for the second time, the requests for the others are answered.
+    // Once this route is restored for the second time, the requests for the others have completed.
     for _ in 0..2 {
         stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
@@ -170,7 +170,7 @@ fn moved_subnet(stage: &mut Stage) {
     }
 }
 
-/// A default route without a gateway leads to every gateway.
+/// A default route without a gateway makes every gateway reachable.
 fn tunnel(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add default dev wan2";
@@ -184,7 +184,8 @@ fn tunnel(stage: &mut Stage) {
     }
 }
 
-/// Only the default route leads to the second gateway: when that one has moved, the address has been noticed.
+/// The second gateway is reachable only by the default route. Once its route has moved, the daemon has seen the new
+/// address.
 fn on_link_by_route(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add 2001:db8:4::/64 dev wan1; ip -6 route add default dev wan1";
@@ -201,7 +202,8 @@ fn on_link_by_route(stage: &mut Stage) {
     });
 }
 
-/// Behind that of the VMAC, `arp_filter` would keep the interface from answering for the machine's address.
+/// If the VMAC's subnet route came first, `arp_filter` would keep the interface from replying for the machine's
+/// address.
 fn parent_first(stage: &mut Stage) {
     let wait_order = |stage: &Stage| {
         let ways = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
@@ -220,7 +222,7 @@ fn parent_first(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.200"));
 }
 
-/// The VMAC is the best way to the gateway while it has its address.
+/// The VMAC is the best path to the gateway while it has its address.
 fn stranded(stage: &mut Stage) {
     let line = "ip address add 2001:db8:4::1/64 dev eth0 metric 500 nodad";
     stage.lab.node(1).command(line).expect("ip");
@@ -234,7 +236,7 @@ fn stranded(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("eth0") && !routes.contains("vrrp.51"));
 }
 
-/// The address on the cable is lost too, and last.
+/// The address on the dead interface is removed too, after the other one.
 fn dead_cable(stage: &mut Stage) {
     stage.start(&with(
         "dont_track_primary\nvirtual_ipaddress_excluded {\n 203.0.113.100 dev lo\n 203.0.113.101\n}\n\
@@ -247,7 +249,7 @@ fn dead_cable(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
 }
 
-/// The first role does not see the removal; the second one puts the address back, and dies before it tells.
+/// The first role does not see the removal. The second restores the address, and dies before it runs the notify script.
 fn dead_role(stage: &mut Stage) {
     stage.start(&with(
         "notify_master \"/bin/sh -c 'ip route add 203.0.113.9 dev lo src 198.51.100.100 proto 18'\" root",
@@ -343,7 +345,7 @@ fn usable_uplinks(stage: &mut Stage) {
     wait_routes(stage, str::is_empty);
 }
 
-/// Hosters give a machine an address without a subnet, and a route to its gateway.
+/// Hosting providers give a machine an address without a subnet, and a route to its gateway.
 fn routed_gateway(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done
         ip address add 203.0.113.11/29 dev wan1 && ip route add 203.0.113.22 dev wan2";
@@ -354,7 +356,7 @@ fn routed_gateway(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("wan1") && routes.contains("wan2"));
 }
 
-/// The second static address becomes the first, and the virtual one behind it need not move.
+/// The second static address becomes the primary, so the virtual one does not have to be re-added.
 fn static_address(stage: &mut Stage) {
     stage.shell("ip link add wan up type veth peer name far && ip link set far up");
     let first = "203.0.113.1/24 dev wan\n";
@@ -371,9 +373,9 @@ fn static_address(stage: &mut Stage) {
     assert!(routes.contains("203.0.113.128/25"), "{routes}");
 }
 
-/// A BACKUP has another default route than a MASTER, whose routes stay a moment for its successor.
+/// A BACKUP has a different default route than a MASTER, whose routes linger briefly for its successor.
 fn after_giving_way(stage: &mut Stage) {
-    // Each address makes the moment longer.
+    // More addresses make them linger longer.
     let more: String = (1..=250).map(|last| format!("203.0.113.{last}/32\n")).collect();
     stage.start(&with(&format!(
         "virtual_ipaddress_excluded {{\n{more}}}\nvirtual_routes {{\n default via 198.51.100.254\n}}\n\
@@ -386,7 +388,7 @@ fn after_giving_way(stage: &mut Stage) {
     assert_eq!(until("the script has run", status), "0\n");
 }
 
-/// A and B are a group, and give way before C. The addresses of A stay longest.
+/// A and B are a group, and yield before C. The addresses of A linger longest.
 fn beside_lingering(stage: &mut Stage) {
     let more: String = (1..=500).map(|last| format!("2001:db8::1:{last}/128\n")).collect();
     let other = |name: &str, id: u8| {
@@ -410,7 +412,7 @@ fn beside_lingering(stage: &mut Stage) {
     assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
 }
 
-/// A route with the protocol `static` does not show whose it is.
+/// A route with the protocol `static` does not show who added it.
 fn similar(stage: &mut Stage) {
     stage.start(&with(
         "virtual_routes {\n 203.0.113.1 dev eth0 protocol 4\n 203.0.113.2 dev eth0\n}",
@@ -420,7 +422,7 @@ fn similar(stage: &mut Stage) {
         let route = format!("203.0.113.1 dev {other}");
         stage.shell(&format!("ip route prepend {route} && ip route del {route}"));
     }
-    // When this one is back, the daemon has heard of the others.
+    // Once this route is restored, the daemon has seen the other events.
     stage.shell("ip route del 203.0.113.2");
     wait_routes(stage, |routes| routes.contains("203.0.113.2"));
     stage.reload(CONFIG);
@@ -441,7 +443,7 @@ fn untracked(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.lines().count() == 2);
 }
 
-/// A rule with the protocol `static` does not show whose it is.
+/// A rule with the protocol `static` does not show who added it.
 fn similar_rule(stage: &mut Stage) {
     let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
         let is_so = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == is_there);
@@ -455,7 +457,7 @@ fn similar_rule(stage: &mut Stage) {
         let rule = format!("fwmark 1 table 77 priority 9 {other}");
         stage.shell(&format!("ip rule add {rule} && ip rule del {rule}"));
     }
-    // When this one is back, the daemon has heard of the others.
+    // Once this rule is restored, the daemon has seen the other events.
     stage.shell("ip rule del priority 10");
     wait_rule(stage, "lookup 78", true);
     stage.reload(CONFIG);
@@ -476,7 +478,7 @@ fn other_form(stage: &mut Stage) {
     until("all routes and rules are set", are_set);
     stage.shell("for n in 1 2 3; do ip rule del priority $n; ip route del 203.0.113.$n; done");
     stage.shell("ip route del 2001:db8:5::1; ip route del 2001:db8:5::2");
-    // When this one is back, the daemon has heard of the others.
+    // Once this route is restored, the daemon has seen the other events.
     stage.shell("ip route del 203.0.113.9");
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
     let left = stage.shell(list);

@@ -18,7 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("free_text_in_old_journals_is_not_served", old_journal),
 ];
 
-/// What every secret of these tests contains.
+/// Every secret in these tests contains this text.
 const SECRET: &str = "Plum7";
 
 const API: &str = "global_defs {\n api_listen 9112\n api_token /run/token\n script_user root\n}\n";
@@ -28,7 +28,7 @@ fn start(stage: &mut Stage, config: &str) {
     stage.start(&format!("{API}{config}"));
 }
 
-/// The body of the response to a request over TCP, with the token that allows most.
+/// The body of the response to a request over TCP, with the most privileged token.
 fn over_tcp(stage: &Stage, request: &str) -> String {
     let stream = stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
     let headers = format!("Connection: close\r\nAuthorization: Bearer {TOKEN}\r\n");
@@ -45,7 +45,7 @@ pub(crate) fn on_terminal(stage: &Stage, arguments: &str) -> (Option<i32>, Strin
     named_on_terminal(stage, "standfast", arguments)
 }
 
-/// The same for the program under another name.
+/// As [`on_terminal`], with the program under another name.
 pub(crate) fn named_on_terminal(
     stage: &Stage,
     name: &str,
@@ -66,7 +66,7 @@ fn assert_not_served(stage: &Stage) {
     }
 }
 
-/// Waits for this text in a journal, and then looks for secrets everywhere.
+/// Waits for this text in a journal, and then checks that no output contains a secret.
 #[track_caller]
 fn assert_not_published(stage: &Stage, role: &str, last: &str) {
     let journal = until_has(last, || stage.lab.read(1, &format!("/run/lib/{role}.journal")));
@@ -175,7 +175,7 @@ fn changes(stage: &mut Stage) {
     stage.lab.node(1).command("mkdir /run/new").expect("a directory");
 
     let apply = "apply new/haproxy.cfg new/keys.map";
-    // Each stream counts by itself: the other one is a terminal here.
+    // Each output stream is checked separately; the other one is a terminal here.
     let assert_hidden = |arguments: &str, parts: &[&str]| {
         let (_, shown) = on_terminal(stage, arguments);
         let logged = stage.lab.read(1, "/run/log");

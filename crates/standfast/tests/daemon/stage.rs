@@ -14,7 +14,7 @@ use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Nothing takes longer on a busy machine.
+/// A timeout that is long enough for a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 /// The virtual address of [`CONFIG`].
 pub(crate) const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100));
@@ -59,7 +59,7 @@ pub(crate) fn until_has(part: &str, output: impl Fn() -> String) -> String {
     until(part, || contains(output(), part))
 }
 
-/// A machine, n1, in a network of its own, and another one for those who need it.
+/// A private network with the machine n1, and n2 for tests that need a peer.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
     subject: Subject,
@@ -81,7 +81,7 @@ impl Stage {
         self.wait_vip();
     }
 
-    /// Starts the daemon in the foreground with these options and waits for nothing.
+    /// Starts the daemon in the foreground with these options, without waiting for it.
     pub(crate) fn launch(&mut self, config: &str, options: &[&str]) {
         self.lab.start_with(1, &self.subject, config, options).expect("a process");
     }
@@ -120,7 +120,7 @@ impl Stage {
         until("the address is removed", || !self.lab.holds(1, VIP));
     }
 
-    /// How often the address was taken away since the laboratory was built.
+    /// How often the address has been removed from n1 since the lab was built.
     pub(crate) fn removals(&self) -> usize {
         self.lab.changes().look(|all| {
             all.iter().filter(|c| c.node == "n1" && c.address == VIP && !c.added).count()
@@ -151,7 +151,7 @@ impl Stage {
         self.exit_status()
     }
 
-    /// Writes the configuration and sends SIGHUP. Returns when.
+    /// Writes the configuration and sends SIGHUP. Returns the time.
     pub(crate) fn reload(&self, config: &str) -> Duration {
         self.write(CONFIG_PATH, config);
         let now = self.lab.now();
@@ -180,7 +180,7 @@ impl Stage {
         until(&format!("a number in {path}"), || self.lab.read(1, path).trim().parse())
     }
 
-    /// The role's process, once it is another one than `before`.
+    /// Waits for a role whose pid differs from `before`, and returns that pid.
     pub(crate) fn wait_role(&self, before: Option<i32>) -> i32 {
         let other = || self.daemon().roles().into_iter().find(|pid| Some(*pid) != before);
         until("a role starts", other)
@@ -192,7 +192,7 @@ impl Stage {
         self.lab.node(1).shell(line).expect("the command succeeds")
     }
 
-    /// Runs the program by a name and returns what came out.
+    /// Runs the program under this name and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Output {
         let child = self.spawn(name, arguments, &[]);
         let mut child = Reaped(child);
@@ -209,7 +209,7 @@ impl Stage {
         Output { status, stdout: out, stderr: err }
     }
 
-    /// Starts the program by a name, in `/run`.
+    /// Starts the program under this name, in `/run`.
     pub(crate) fn spawn(
         &self,
         name: &str,
@@ -236,7 +236,7 @@ impl Stage {
         spawned.expect("a process")
     }
 
-    /// `standfast` with `--json`, as a value.
+    /// Runs `standfast` with `--json` and parses its output.
     pub(crate) fn ask(&self, words: &[&str]) -> serde_json::Value {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
@@ -244,7 +244,7 @@ impl Stage {
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// Likewise, if there is an answer.
+    /// As [`Self::ask`], but returns `None` if the command fails.
     pub(crate) fn try_ask(&self, words: &[&str]) -> Option<serde_json::Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
@@ -262,9 +262,8 @@ impl Drop for Reaped {
     }
 }
 
-/// The process cannot end while the result lives, as if one of its threads waited for a disk: that thread has a
-/// tracer (`PTRACE_SEIZE`) that takes no notice of its end, and stops it while the descriptors are still open
-/// (`PTRACE_O_TRACEEXIT`).
+/// Prevents the process from exiting until the result is dropped, as if one of its threads waited for a disk. A tracer
+/// (`PTRACE_SEIZE`) stops that thread while its descriptors are still open (`PTRACE_O_TRACEEXIT`), and never reaps it.
 pub(crate) fn hold(pid: i32) -> Reaped {
     const TRACER: &str = r#"require "syscall.ph";
         my ($thread) = grep { $_ != $ARGV[0] } map { s,.*/,,r } glob "/proc/$ARGV[0]/task/*";
@@ -278,12 +277,12 @@ pub(crate) fn hold(pid: i32) -> Reaped {
     tracer
 }
 
-/// While the result lives, this call to the system fails in the process and in those that it starts.
+/// Makes this system call fail in the process and its children until the result is dropped.
 pub(crate) fn deny(pid: i32, call: &str) -> Reaped {
     inject(pid, &format!("{call}:error=ENFILE"))
 }
 
-/// The same for anything that `strace` can inject.
+/// As [`deny`], for any fault that `strace` can inject.
 pub(crate) fn inject(pid: i32, what: &str) -> Reaped {
     let fault = format!("inject={what}");
     let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &pid.to_string()];
@@ -315,7 +314,7 @@ pub(crate) fn send(pid: i32, signal: Signal) {
     until(&format!("process {pid} stops"), has_stopped);
 }
 
-/// Waits until a process is gone; one that nobody has reaped yet counts as gone.
+/// Waits until a process has exited. A zombie counts as exited.
 pub(crate) fn wait_gone(pid: i32) {
     let gone = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

@@ -62,7 +62,7 @@ fn takes_over(stage: &mut Stage) {
     let (daemon, role) = (stage.wait_pid("/run/keepalived.pid"), stage.wait_role(None));
     let since = stage.lab.now();
 
-    // As the packages do: the socket may be anywhere.
+    // Select the daemon by pid, as the packages do, because its socket may be anywhere.
     let told = stage.run("standfast", &["upgrade", "--pid", &daemon.to_string()]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     stage.wait_line_since("Upgrading from version", since);
@@ -134,7 +134,7 @@ fn without_directory(stage: &mut Stage) {
 const SLOW_CHECK: &str =
     "#!/bin/sh\nrm /run/slow || exit 0\nsleep 60 &\necho $! > /run/child\nwait\n";
 
-/// Its child could hold a lock that the next run needs.
+/// A check's child could hold a lock that the next run needs.
 fn running_check(stage: &mut Stage) {
     stage.write("/run/check.sh", SLOW_CHECK);
     let script = "vrrp_script c {\n script /run/check.sh\n user root\n timeout 60\n}\n";
@@ -188,14 +188,14 @@ wait
     locks
 }
 
-/// A lock that stays lets each later run fail.
+/// A stale lock would make every later run fail.
 fn locks_at_stop(stage: &mut Stage) {
     let locks = start_with_locks(stage, "sleep 0.8");
     assert_eq!(stage.stop(), 0);
     assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
 }
 
-/// Each waits until the other has got its SIGTERM.
+/// Each check waits until the other has received its SIGTERM.
 fn locks_together(stage: &mut Stage) {
     let pause = "touch $1.ends; until [ -e /run/a.ends -a -e /run/b.ends ]; do sleep 0.05; done";
     let locks = start_with_locks(stage, pause);
@@ -219,7 +219,7 @@ fn reader(stage: &mut Stage) {
     wait_gone(reader);
 }
 
-/// A second SIGTERM would break off its trap.
+/// A second SIGTERM would interrupt the reader's trap.
 fn lock_of_reader(stage: &mut Stage) {
     const READER: &str = "#!/bin/bash
 mkdir /run/all/lock || exit
@@ -246,7 +246,7 @@ fn unread_lines(stage: &mut Stage) {
     stage
         .start(&format!("global_defs {{\n script_user root\n notify_fifo /run/fifo\n}}\n{router}"));
     stage.wait_pid("/run/told");
-    // The answer passes the supervisor, which has then heard of the FIFO.
+    // The response passes through the supervisor, which by then knows about the FIFO.
     assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "MASTER");
     let since = stage.lab.now();
     send(stage.wait_pid("/run/vrrp.pid"), Signal::SIGKILL);
@@ -259,7 +259,7 @@ fn unread_lines(stage: &mut Stage) {
     assert!(lines.contains("INSTANCE \"A\" MASTER 200"), "{lines}");
 }
 
-/// Until the switch forwards, a node that took part would be a second master.
+/// Until the switch forwards, a node that joined the election would be a second master.
 fn delayed(stage: &mut Stage) {
     stage.launch(&format!("global_defs {{\n vrrp_startup_delay 600\n}}\n{CONFIG}"), &[]);
     stage.wait_line("Startup complete");
@@ -269,7 +269,7 @@ fn delayed(stage: &mut Stage) {
     assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "INIT");
     assert_eq!(stage.stop(), 0);
 
-    // One that is over does not begin again.
+    // A delay that has expired does not start again.
     stage.start(&format!("global_defs {{\n vrrp_startup_delay 0.1\n}}\n{CONFIG}"));
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
@@ -289,7 +289,7 @@ fn delayed_link(stage: &mut Stage) {
     assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "FAULT");
 }
 
-/// `notify_backup` may start the service that somebody is repairing.
+/// `notify_backup` must not run, because it may start the service that an operator is repairing.
 fn other_fault(stage: &mut Stage) {
     stage.start(&CONFIG.replace("priority 200", "priority 200\n track_interface {\n lo\n }"));
     let ip = |words: &str| stage.lab.node(1).command(&format!("ip {words}")).expect("ip");
@@ -362,7 +362,8 @@ fn install(stage: &Stage, script: &str) {
     stage.shell(line);
 }
 
-/// The instance is in FAULT for an interface. That hinders only if the running program does not know it.
+/// The instance is in FAULT for a missing interface. That blocks the upgrade only if the running program does not lack
+/// it too.
 fn missing(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh
 [ -e /run/knows ] || unset STANDFAST_MISSING
@@ -433,7 +434,7 @@ exec setpriv --bounding-set -net_raw --inh-caps -net_raw /run/lab/keepalived \"$
 }
 
 fn no_process(stage: &mut Stage) {
-    // A namespace whose first process has ended takes no other one.
+    // A pid namespace whose init has exited accepts no new process.
     const PROGRAM: &str = "#!/bin/sh
 [ \"$2\" = trial ] && exec /run/lab/keepalived \"$@\"
 exec unshare --pid sh -c '/bin/true; exec /run/lab/keepalived \"$@\"' sh \"$@\"
@@ -469,7 +470,7 @@ exec /run/lab/keepalived \"$@\"
     assert_eq!(stage.stop(), 0);
 }
 
-/// The installed program says nothing for a while. Meanwhile a role dies, and somebody reloads.
+/// The installed program does not respond for a while. Meanwhile a role dies, and a reload is requested.
 fn hanging(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh
 if [ \"$2\" = trial ]; then touch /run/asked; read -r _ < /run/answer; fi
@@ -532,7 +533,7 @@ fn not_executable(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
 }
 
-/// The first instance comes after the upgrade, and is to begin in maintenance.
+/// The first instance is added after the upgrade, and must start in maintenance.
 fn idle(stage: &mut Stage) {
     stage.launch("global_defs {\n router_id one\n}\n", &[]);
     let answers = || stage.run("standfast", &["reload"]).status.success();
@@ -546,9 +547,9 @@ fn idle(stage: &mut Stage) {
     assert_eq!(stage.lab.read(1, "/run/maintenance"), "1\n");
 }
 
-/// Begins an upgrade whose program starts with these signals pending.
+/// Starts an upgrade whose new program begins with these signals pending.
 fn upgrade_with_signals(stage: &Stage, signals: &str) -> Reaped {
-    // Only commands of the shell itself: it may unblock signals when it starts a process.
+    // Use only builtins, because the shell may unblock signals when it starts a process.
     const PROGRAM: &str = "#!/bin/sh
 [ \"$2\" = trial ] || for signal in SIGNALS; do kill -$signal $$; done
 exec /run/lab/keepalived \"$@\"

@@ -447,7 +447,7 @@ struct Program {
 }
 
 impl Program {
-    /// Starts it by this name in `folder`, after the shell commands of `limits`.
+    /// Starts the program under this name in `folder`, after the shell commands in `limits`.
     fn start(folder: &TempDir, limits: &str, name: &str, options: &str) -> Self {
         let (folder, output) = (folder.path(), folder.path().join("output"));
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_standfast"), folder.join(name)).unwrap();

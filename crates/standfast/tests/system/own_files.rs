@@ -30,7 +30,7 @@ fn vrrp(own: u8, peer: u8, priority: u8) -> String {
     )
 }
 
-/// Ended also when the test fails.
+/// A process that is killed even if the test fails.
 struct Laboratory(Child);
 
 impl Drop for Laboratory {
@@ -119,7 +119,7 @@ fn a_missing_lab_program_is_named() {
     assert!(String::from_utf8_lossy(&output.stderr).starts_with(&expected), "{output:?}");
 }
 
-/// Runs the lab, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
+/// Runs the lab with `commands` until n1 has the address and `then` has returned. Returns the lab's output.
 fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
     play_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)
 }
@@ -152,7 +152,7 @@ fn play_with(
     while !said.contains("10.7.0.100 is on n1") {
         assert!(start.elapsed() < LIMIT, "{said}");
         let Some(Ok(line)) = output.next() else { panic!("it ended:\n{said}") };
-        // Nobody has it at first.
+        // At first no node has the address.
         if line.contains("10.7.0.100 is on") {
             std::thread::sleep(Duration::from_millis(20));
             let _ = input.write_all(b"where\n");
@@ -175,8 +175,8 @@ fn own_scripts_cannot_change_the_machine() {
     let mut events = File::options().read(true).write(true).open(&fifo).unwrap();
     let shared =
         ["uts", "ipc"].map(|it| std::fs::read_link(format!("/proc/self/ns/{it}")).unwrap());
-    // A check that keeps the address away until all of it has succeeded. Without root, and where the
-    // kernel refuses an overlay, the files are only read-only.
+    // A check that fails unless all its commands succeed. Without root, or where the kernel refuses an overlay, the
+    // files are just read-only.
     let overlay = "mount -t tmpfs x /run && mkdir /run/u /run/w && \
                    mount -t overlay -o lowerdir=/var/tmp,upperdir=/run/u,workdir=/run/w x /var/tmp";
     let tried = Command::new("unshare").args(["--mount", "sh", "-c", overlay]).output().unwrap();
@@ -211,7 +211,7 @@ fn own_scripts_cannot_change_the_machine() {
     assert_eq!(BufReader::new(events).lines().next().unwrap().unwrap(), "nothing");
 }
 
-/// The register may be in /tmp. Whoever has prepared it would choose the `sh` that root runs.
+/// The pid file may be in /tmp. A user who planted it could choose the `sh` that root runs.
 #[test]
 fn a_shell_does_not_go_where_somebody_else_says() {
     let folder = tempfile::tempdir().unwrap();

@@ -108,7 +108,7 @@ fn edited_in_place() -> Outcome {
         .is(0, &["real.cfg 640 1000:1001\n", "a.pem 600 0:0\n", "apply 700 0:0\nreal.cfg"]);
     site.on(1, &format!("{apply} --yes")).is(0, &["nothing to change"]);
 
-    // A map alone, from a machine that is no node.
+    // Apply only a map, from a machine that is not a node.
     site.client().write("/tmp/a b;c.map", "/version newer\n")?;
     let command = "standfast apply 'a b;c.map' --nodes lb1,root@lb2,lb3,198.51.100.1 --watch 0 --yes --json 2>/dev/null";
     let result: Value = serde_json::from_str(&run(site.client(), command).is(0, &[]))?;
@@ -155,7 +155,7 @@ fn own_keepalived_conf() -> Outcome {
     site.on(1, "standfast apply conf --watch 0 --yes").is(0, &["reloaded the daemon"]);
     assert_files(NODES.map(changed));
 
-    // With another VRID, lb2 becomes a second master. The file that runs has the password, which the API hides.
+    // With another VRID, lb2 becomes a second master. The loaded file has the password, which the API hides.
     site.node(2).write(KEEPALIVED_CONF, &changed(2).replace("id 51", "id 52"))?;
     site.on(2, &format!("standfast apply {KEEPALIVED_CONF} --yes"))
         .is(3, &["lb2 and lb1 are MASTER"]);
@@ -235,7 +235,7 @@ fn bad_conditions() -> Outcome {
         "new.cfg --nodes deploy@lb2",
         &["sudo: refused -n standfast role apply", "log in as root"],
     );
-    // Release 0.1.0 does not know the subcommand, just as this one does not know another.
+    // Release 0.1.0 does not know the subcommand. Simulate that with one that this release does not know.
     site.node(2)
         .write("/run/bin/standfast", "#!/bin/sh\nexec /run/lab/standfast role unknown\n")?;
     refused("new.cfg", &["198.51.100.2: its Standfast is too old"]);
@@ -267,7 +267,7 @@ fn single_proxy() -> Outcome {
     drop(clients);
     assert_eq!(site.node(1).read(HAPROXY_CFG), PROXY);
 
-    // A server that was down before is no reason to go back.
+    // A server that was already down does not cause a rollback.
     site.servers[2] = None;
     apply(&site, &with_version("new").replace(":8083", ":8093"), "--watch 0 --nodes localhost,lb2")
         .is(0, &[]);

@@ -21,7 +21,7 @@ pub(crate) const NODES: [usize; 3] = [1, 2, 3];
 const WEB: usize = 4;
 pub(crate) const VIRTUAL_IP: &str = "198.51.100.200";
 
-/// Without checks and retries, a client notices every request that goes to a stopped server.
+/// Without checks and retries, every request that goes to a stopped server fails at the client.
 pub(crate) const PROXY: &str = "\
 defaults
     mode http

@@ -45,7 +45,7 @@ fn killed(play: &mut Play) {
     let (table, fifo, scripts) = (play.table(), play.fifo(), play.scripts());
     let (mut open, _) = connect(play, "198.51.100.100:80", None);
     play.kill_balancer();
-    // Whoever connects in between is served.
+    // Clients that connect during the restart are served.
     for _ in 0..4 {
         ask(play, "198.51.100.100:80", None);
         assert_eq!(play.table(), table, "the table does not change");
@@ -57,7 +57,7 @@ fn killed(play: &mut Play) {
     assert_eq!(play.table(), table, "the successor changes nothing");
     assert_eq!(play.fifo(), fifo, "nobody is told");
     assert_eq!(play.scripts(), scripts, "no script runs");
-    // The connection of before is still served: what comes is read.
+    // The old connection still works.
     use std::io::Write as _;
     open.write_all(b"still there").expect("the connection is open");
     play.stop();
@@ -86,7 +86,7 @@ fn killed_with_failed(play: &mut Play) {
     play.stop();
 }
 
-/// The whole daemon dies and is started again, as after a crash: connections go on.
+/// The whole daemon is killed and restarted, as after a crash. Connections survive.
 fn killed_daemon(play: &mut Play) {
     play.build(2);
     let _servers: Vec<Tcp> = (1..=2)
@@ -99,13 +99,13 @@ fn killed_daemon(play: &mut Play) {
         .client()
         .run(|| std::net::TcpStream::connect("198.51.100.100:80").expect("a connection"));
     echoed(&mut stream, b"hello").expect("an echo");
-    // All at once: a child that notices its parent's death cleans up.
+    // Stop all processes first, because a child that notices its parent's death cleans up.
     for pid in play.farm().daemon().tree() {
         let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
     }
     play.farm().daemon().kill_tree();
     echoed(&mut stream, b"alone").expect("an echo while nobody balances");
-    // Nobody reaps the dead in here, and Keepalived takes them for the living.
+    // Zombies are not reaped here, and Keepalived would take them for running processes.
     for name in ["keepalived", "checkers"] {
         let _ = std::fs::remove_file(play.farm().director().outside(&format!("/run/{name}.pid")));
     }

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// A configuration and what it is reloaded with.
+/// A configuration, followed by those that replace it at each reload.
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) steps: Vec<String>,
@@ -14,7 +14,7 @@ const VS: &str = "198.51.100.100 80";
 const R1: &str = "203.0.113.11 80";
 const R2: &str = "203.0.113.12 80";
 
-/// A real server with what its block holds.
+/// A `real_server` block.
 pub(crate) fn real(address: &str, settings: &str) -> String {
     format!("  real_server {address} {{\n    {settings}\n  }}\n")
 }
@@ -29,7 +29,7 @@ fn two() -> String {
     real(R1, "weight 1") + &real(R2, "weight 2")
 }
 
-/// The usual settings with some more.
+/// The default TCP settings, followed by `more`.
 fn tcp(more: &str) -> String {
     format!("lb_algo rr\n  lb_kind NAT\n  protocol TCP\n  {more}")
 }
@@ -163,7 +163,7 @@ pub(crate) fn all() -> Vec<Case> {
             + &grouped(&members)
     };
     add("groups_by_mark", vec![marking(""), marking("  198.51.100.105 443\n")]);
-    // With a mark of its own a group stays as it is written.
+    // A group that has its own mark is not converted.
     add("groups_by_mark_mixture", vec![marking("  fwmark 7\n")]);
 
     let sorry = tcp("sorry_server 203.0.113.99 80");

@@ -35,7 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// One real server, looked at every second, dead until its first check.
+/// One real server that is checked every second. It is down until its first check.
 struct Watched {
     downs: usize,
     ups: usize,
@@ -45,12 +45,12 @@ const RS: &str = "RS [203.0.113.11]:tcp:80 [198.51.100.100]:tcp:80";
 const LINE: &str = "-r 203.0.113.11:80 -m -w 9";
 
 impl Watched {
-    /// Starts with `check` as the real server's checks; `before` stands before everything.
+    /// Starts the daemon with `check` as the real server's checks. `before` goes at the top of the file.
     fn begin(play: &mut Play, before: &str, check: &str) -> Self {
         Self::begin_with(play, "alpha", before, check)
     }
 
-    /// As [`Watched::begin`], with this in place of `alpha`.
+    /// As [`Watched::begin`], with `start` instead of `alpha`.
     fn begin_with(play: &mut Play, start: &str, before: &str, check: &str) -> Self {
         let block = format!(
             "weight 9\n    notify_up \"/run/tell.sh up 'a b' c\"\n    \
@@ -65,7 +65,7 @@ impl Watched {
         Self { downs: 0, ups: 0 }
     }
 
-    /// The check passes now: the server joins.
+    /// Waits until the check passes and the server is added.
     #[track_caller]
     fn returns(&mut self, play: &mut Play, why: &str) {
         self.ups += 1;
@@ -74,7 +74,7 @@ impl Watched {
         play.note(format!("up: {why}"));
     }
 
-    /// The check fails now: the server leaves.
+    /// Waits until the check fails and the server is removed.
     #[track_caller]
     fn fails(&mut self, play: &mut Play, why: &str) {
         self.downs += 1;
@@ -83,7 +83,7 @@ impl Watched {
         play.note(format!("down: {why}"));
     }
 
-    /// Neither: after some more looks it is as it was.
+    /// Asserts that the state does not change during the next checks.
     #[track_caller]
     fn stays(&self, play: &mut Play, why: &str) {
         play.quiet();
@@ -93,7 +93,7 @@ impl Watched {
         play.note(format!("stays: {why}"));
     }
 
-    /// Ends the program; notes what the FIFO and the scripts were told in all.
+    /// Notes all FIFO lines and script calls, and stops the daemon.
     fn finish(self, play: &mut Play) {
         play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
         play.note_settled("FIFO", Play::fifo);
@@ -101,7 +101,7 @@ impl Watched {
     }
 }
 
-/// Whether the machine answers packets of `protocol` at all.
+/// Makes the real server drop all TCP, UDP and ICMP packets, or accept them again.
 fn deaf(play: &Play, deaf: bool) {
     let rules = if deaf {
         "table inet deaf {\n chain in {\n  type filter hook input priority 0;\n  \
@@ -152,7 +152,7 @@ fn http_status(play: &mut Play) {
     watched.finish(play);
 }
 
-/// What Keepalived 2.2.7 takes for a failure.
+/// Responses that Keepalived 2.2.7 treats as failures.
 fn lenient(play: &mut Play) {
     play.build(1);
     let spare = Manner::Answers(b"HTTP/1.0 200\r\n\r\n".to_vec());
@@ -191,7 +191,7 @@ fn http_body(play: &mut Play) {
     watched.finish(play);
 }
 
-/// The digest by which Debian's tool would call the text.
+/// The MD5 digest of `text`, from `md5sum`.
 fn md5(play: &Play, text: &str) -> String {
     let sum = play.farm().director().feed(&["md5sum"], text).expect("md5sum");
     sum.split_whitespace().next().expect("a sum").to_owned()
@@ -320,7 +320,7 @@ fn smtp(play: &mut Play) {
     watched.finish(play);
 }
 
-/// An answer to the question with this code; the question itself stays in.
+/// A DNS response to `query` with this RCODE. It repeats the question section.
 fn dns_answer(question: &[u8], code: u8) -> Option<Vec<u8>> {
     let mut answer = question.to_vec();
     *answer.get_mut(2)? |= 0x80;
@@ -399,7 +399,7 @@ fn ping(play: &mut Play) {
     watched.finish(play);
 }
 
-/// A check that is a script: it ends with what the file says, or hangs.
+/// Installs a check script that exits with the status in `/run/code`, or hangs.
 fn scripted(play: &Play, first: &str) {
     let director = play.farm().director();
     let script = "#!/bin/sh\nread code </run/code\n[ $code = hang ] && exec sleep 60\nexit $code\n";
@@ -452,11 +452,11 @@ fn file(play: &mut Play) {
     director.write("/run/value", "0\n").expect("a file");
     let track = "track_file F {\n  file /run/value\n  weight 1\n}\n";
     let check = "FILE_CHECK {\n track_file F\n weight 2\n }";
-    // With alpha, Keepalived's server is up without having been told.
+    // With alpha, Keepalived would add the server without a notification.
     let watched = Watched::begin_with(play, "", track, check);
     play.has("-r 203.0.113.11:80 -m -w 9");
     for (value, weight) in [("5", 19), ("-3", 3), ("-200", 0), ("1", 11), ("0", 9)] {
-        // In place, not by renaming: that is how people write such files.
+        // Write in place instead of renaming, as users do.
         let path = play.farm().director().outside("/run/value");
         std::fs::write(path, format!("{value}\n")).expect("write the file");
         play.has(&format!("-r 203.0.113.11:80 -m -w {weight}"));
@@ -485,7 +485,7 @@ fn two_checks(play: &mut Play) {
     drop(server);
 }
 
-/// The server counts its bad answers itself: this thread may be seconds late.
+/// The server counts its failures itself, because this thread may be delayed for seconds.
 fn retries(play: &mut Play) {
     play.build(1);
     let [good, bad] = ["200 OK", "500 No"].map(|status| Manner::Answers(http(status, "")));

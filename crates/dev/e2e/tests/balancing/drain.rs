@@ -40,7 +40,7 @@ fn drained(play: &mut Play) {
     }
     let list = play.command("server list");
     assert!(list.contains("203.0.113.11"), "{list}");
-    // It stays as long as its connection does.
+    // The server stays in the table as long as its connection is open.
     play.quiet();
     play.has("-r 203.0.113.11:80 -m -w 0");
     drop(leaving);
@@ -52,7 +52,7 @@ fn drained(play: &mut Play) {
     play.stop();
 }
 
-/// Schedulers that bind clients to servers: those of the drained one go elsewhere, nobody is refused.
+/// With a hashing scheduler, the clients of a drained server go to other servers and none is refused.
 fn hashed(play: &mut Play) {
     play.build(3);
     let _servers = greeters(play, 3, 80);
@@ -79,7 +79,7 @@ fn hashed(play: &mut Play) {
         for client in &clients {
             assert_ne!(ask(play, at, Some(client)), "r1", "{scheduler}: {client}");
         }
-        // What is open stays with its server.
+        // Open connections stay with their server.
         play.has("-r 203.0.113.11:80 -m -w 0");
         drop(open);
         play.command(&format!("server enable {at} 203.0.113.11:80"));
@@ -113,10 +113,10 @@ fn orders(play: &mut Play) {
     play.has_no("203.0.113.12");
     let table = play.table();
     play.kill_balancer();
-    // The successor answers once it is there.
+    // The new process responds once it has started.
     play.until("the successor answers", || play.try_command("server list"));
     assert_eq!(play.table(), table, "the orders survive a crash");
-    // Others, of the same virtual server, change with the file.
+    // The other servers of the virtual server still follow the file.
     let third = real("203.0.113.13 80", "weight 5");
     let more = text(4)
         .replace("  real_server 203.0.113.12", &format!("{third}  real_server 203.0.113.12"));

@@ -50,9 +50,9 @@ fn or_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Common lines with a blank, others with a sign: the shortest edit between two short texts.
+/// A line diff: common lines start with a space, and the others with `-` or `+`.
 fn differences(theirs: &[&str], ours: &[&str]) -> String {
-    // The length of the longest common subsequence of what follows each pair of places.
+    // The length of the longest common subsequence of each pair of suffixes.
     let mut common = vec![vec![0_usize; ours.len() + 1]; theirs.len() + 1];
     for left in (0..theirs.len()).rev() {
         for right in (0..ours.len()).rev() {

@@ -24,7 +24,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 const GLOBAL: &str = "global_defs {\n  nftables_ipvs\n  nftables_counters\n}\n";
 
-/// A group of the name, and its virtual server.
+/// A `virtual_server_group` and its virtual server.
 fn group(name: &str, protocol: &str, members: &str, reals: &[&str]) -> String {
     let settings = format!("lb_algo rr\n  lb_kind NAT\n  protocol {protocol}");
     let reals: String = reals.iter().map(|address| real(address, "")).collect();
@@ -82,19 +82,19 @@ fn served(play: &mut Play) {
     assert_eq!(play.run("nft list tables"), "", "the rules are gone");
 }
 
-/// What Keepalived does not do: every port, clients on the director, a flushed firewall, a crash.
+/// Cases that Keepalived does not handle: all ports, clients on the director, a flushed firewall, a crash.
 fn failures(play: &mut Play) {
     play.build(1);
     let _server = Tcp::serve(play.farm().real(1), "[::]:80", Manner::Echoes);
     play.run("ip addr add 198.51.100.151/32 dev front");
     let all_ports = group("A", "TCP", "198.51.100.151", &["203.0.113.11"]);
-    // Its addresses overlap, and the second group has some of them.
+    // The addresses of B overlap each other and those of C.
     let overlapping =
         group("B", "TCP", &format!("{VIP} 80\n  198.51.100.90-110 80"), &["203.0.113.11 80"])
             + &group("C", "TCP", "198.51.100.100-120 80", &["203.0.113.12 80"]);
     play.start(&format!("{GLOBAL}{all_ports}{overlapping}"));
     play.log("[C]:0 shares addresses with an earlier virtual server");
-    // The table is there before the rules that lead to it.
+    // The IPVS table is written before the nftables rules.
     play.log("Startup complete");
     let targets = ["198.51.100.151:80", "198.51.100.100:80"];
     let open = |place: &Namespace| {
@@ -115,7 +115,7 @@ fn failures(play: &mut Play) {
     play.run("nft flush ruleset");
     play.until("the rules again", || rules().then_some(()));
     works(play);
-    // The marks stay those of their groups, in whatever order these stand.
+    // Groups keep their marks when they are reordered.
     let before = play.table();
     play.reload(&format!("{GLOBAL}{overlapping}{all_ports}"));
     play.log("Reload complete");
@@ -125,7 +125,7 @@ fn failures(play: &mut Play) {
     assert_eq!(play.run("nft list tables"), "");
 }
 
-/// Each server is checked at the group's address, through a service by mark that has only this server.
+/// Each server is checked at the group's address, through a firewall-mark service that has only this server.
 fn checks_by_mark(play: &mut Play) {
     play.build(2);
     let _server = greeters(play, 1, 80);
@@ -147,7 +147,7 @@ fn checks_by_mark(play: &mut Play) {
     play.stop();
 }
 
-/// A daemon that was killed, or told to, leaves its table. The next one may number the groups otherwise.
+/// A daemon that is killed, or runs with `-I`, leaves its table behind. The next one may number the groups differently.
 fn renumbered(play: &mut Play) {
     play.director_only();
     let first = group("A", "TCP", "198.51.100.151 80", &["203.0.113.11 80"]);

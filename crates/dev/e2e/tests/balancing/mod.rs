@@ -48,22 +48,22 @@ use serde_json::json;
 
 use self::play::Play;
 
-/// The machine: the scenarios wait most of the time.
+/// The virtual machine is small because the scenarios mostly wait.
 const SIZE: Size = Size { memory: 2048, processors: 2, limit: Duration::from_secs(1800) };
 
-/// How many scenarios are played at a time.
+/// How many scenarios run concurrently.
 const THREADS: usize = 12;
 
-/// How long the outer run waits for one result: the machine is ended before.
+/// How long the outer run waits for one result. It exceeds the machine's time limit.
 const PATIENCE: Duration = Duration::from_secs(1900);
 
-/// Set: print the notes.
+/// If this variable is set, the notes are printed.
 const NOTES: &str = "STANDFAST_NOTES";
 
-/// A result begins so on the inner run's output.
+/// The prefix of a result line in the inner run's output.
 const RESULT: &str = "@result ";
 
-/// A scenario: its play, and which programs play it.
+/// A test, and what its notes are compared with.
 pub(crate) struct Scenario {
     name: String,
     play: Box<dyn Fn(&mut Play) + Send + Sync>,
@@ -75,14 +75,14 @@ pub(crate) struct Scenario {
 enum Reference {
     /// Keepalived's notes in `expected/`.
     Recorded,
-    /// Those of a Keepalived that plays first.
+    /// The notes of Keepalived, which runs the scenario first.
     Live,
-    /// Nothing: Keepalived has nothing like it, or does it wrong.
+    /// Nothing: Keepalived lacks the feature, or has a bug in it.
     None,
 }
 
 impl Scenario {
-    /// Either program plays it, and must note what is recorded.
+    /// A scenario for both programs, whose notes must match the recorded ones.
     pub(crate) fn new(
         name: impl Into<String>,
         play: impl Fn(&mut Play) + Send + Sync + 'static,
@@ -90,12 +90,12 @@ impl Scenario {
         Self { name: name.into(), play: Box::new(play), reference: Reference::Recorded }
     }
 
-    /// Only ours plays it.
+    /// Runs the scenario only with Standfast.
     pub(crate) fn standfast_only(self) -> Self {
         Self { reference: Reference::None, ..self }
     }
 
-    /// It is not in the repository, so nothing is recorded for it.
+    /// For a scenario from outside the repository, which has no recorded notes.
     pub(crate) fn unrecorded(self) -> Self {
         Self { reference: Reference::Live, ..self }
     }
@@ -134,7 +134,7 @@ pub(crate) fn main() -> ExitCode {
     })
 }
 
-/// Every scenario as a test that waits for the inner run to tell its result.
+/// Runs each scenario as a test that waits for its result from the inner run.
 fn outer(mut arguments: Arguments) -> Outcome<ExitCode> {
     // A missing program fails before the machine is booted.
     e2e::daemon()?;
@@ -154,7 +154,7 @@ fn outer(mut arguments: Arguments) -> Outcome<ExitCode> {
     Ok(libtest_mimic::run(&arguments, trials.collect()).exit_code())
 }
 
-/// What the inner run tells.
+/// A message from the inner run.
 #[derive(Clone)]
 enum Told {
     /// The notes of a scenario, or why it failed.
@@ -177,7 +177,7 @@ fn start() -> Journal<Told> {
             if std::env::var_os(NOTES).is_some() {
                 eprintln!("{line}");
             }
-            // It may stand behind the runner's unfinished line on another scenario.
+            // The result may follow the runner's unfinished line about another scenario.
             let Some(result) = line.split_once(RESULT).and_then(|(_, rest)| read(rest)) else {
                 last.push(line.to_owned());
                 let surplus = last.len().saturating_sub(80);
@@ -213,10 +213,10 @@ fn await_result(results: &Journal<Told>, wanted: &str) -> Result<String, String>
     answer.unwrap_or_else(|| Err("no result".to_owned()))
 }
 
-/// Plays the scenarios and prints a line for each result.
+/// Runs the scenarios and prints a line for each result.
 fn inner(mut arguments: Arguments) -> Outcome<ExitCode> {
     e2e::enter()?;
-    // Before anything waits for them. A module that this kernel lacks shows in the scenarios.
+    // Load the modules before a scenario has to wait for them. A missing module makes its scenarios fail.
     let _ = Command::new("modprobe").arg("-qa").args(MODULES).status();
     arguments.test_threads = Some(THREADS);
     let subject = e2e::daemon()?;
@@ -268,7 +268,7 @@ const MODULES: &[&str] = &[
     "ip_vs_pe_sip",
 ];
 
-/// Plays the scenario, and returns its notes.
+/// Runs the scenario and returns its notes.
 fn notes(scenario: &Scenario, subject: &Subject) -> Outcome<String> {
     match scenario.reference {
         Reference::Recorded if Mode::current() != Mode::Record => {

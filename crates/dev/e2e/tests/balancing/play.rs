@@ -9,31 +9,30 @@ use lab::journal::{eventually, wait_for};
 use lab::subject::Subject;
 use nix::sys::signal::Signal;
 
-/// How long anything may take: the machine is emulated and other scenarios run beside.
+/// The timeout of every wait. It is long because the machine is emulated and shared with other scenarios.
 pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 
-/// Between two looks at something that nobody announces.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Nothing has changed for so long: at rest.
+/// A value that has not changed for this long is considered stable.
 pub(crate) const REST: Duration = Duration::from_millis(600);
 
-/// Long enough for something that should not happen to have happened: two turns of checks that
-/// are a second apart.
+/// How long to wait for an event that must not happen: two rounds of checks at one per second.
 pub(crate) const QUIET: Duration = Duration::from_millis(2500);
 
-/// The FIFO and the scripts of all scenarios; `script_user` keeps both programs content.
+/// The `global_defs` of all scenarios. `script_user` avoids a warning from both programs.
 pub(crate) const GLOBAL: &str =
     "global_defs {\n  script_user root\n  lvs_notify_fifo /run/fifo\n}\n";
 
-/// A program that is given a configuration, and what became of it.
+/// The program under test, its farm, and the notes of the scenario.
 pub(crate) struct Play {
     subject: Subject,
     fifo: Option<Fifo>,
     farm: Option<Farm>,
     /// Single lines, without trailing blanks.
     notes: Vec<String>,
-    /// What the notes should become. `None`: this play is the reference.
+    /// The expected notes. `None` if this run is the reference.
     expected: Option<Vec<String>>,
 }
 
@@ -43,17 +42,17 @@ impl Play {
         Self { subject: subject.clone(), fifo: None, farm: None, notes: Vec::new(), expected }
     }
 
-    /// Ours, not Keepalived.
+    /// Whether the program under test is Standfast.
     pub(crate) fn standfast(&self) -> bool {
         self.subject.is_standfast()
     }
 
-    /// Only a director.
+    /// Builds a director without other machines.
     pub(crate) fn director_only(&mut self) {
         self.equip(Farm::director_only().expect("a director"));
     }
 
-    /// A farm with this many real servers.
+    /// Builds a farm with `reals` real servers.
     pub(crate) fn build(&mut self, reals: usize) {
         self.equip(Farm::build(reals).expect("a farm"));
     }
@@ -87,14 +86,14 @@ impl Play {
         self.farm().reload(config).expect("write the configuration");
     }
 
-    /// Ends the program with SIGTERM; it must end well.
+    /// Stops the program with SIGTERM and asserts that it exits successfully.
     #[track_caller]
     pub(crate) fn stop(&self) {
         let (status, _) = self.farm().daemon().stop(LIMIT).expect("ends after SIGTERM");
         assert!(status.success(), "ended with {status}");
     }
 
-    /// The process that holds the table.
+    /// The pid of the balancer process.
     #[track_caller]
     pub(crate) fn balancer(&self) -> i32 {
         // Started with -C there is one child.
@@ -103,7 +102,7 @@ impl Play {
         roles[0]
     }
 
-    /// Ends that process with SIGKILL and waits for its successor.
+    /// Kills the balancer process and waits for its replacement.
     #[track_caller]
     pub(crate) fn kill_balancer(&self) -> i32 {
         let victim = self.balancer();
@@ -120,7 +119,7 @@ impl Play {
         self.farm().table().expect("ipvsadm")
     }
 
-    /// Waits until the table is as `wanted` says.
+    /// Waits until `wanted` accepts the table.
     #[track_caller]
     pub(crate) fn table_until(
         &self,
@@ -129,7 +128,7 @@ impl Play {
     ) -> Vec<String> {
         let (mut seen, mut last) = (None, Vec::new());
         eventually(&format!("the table has {what}"), LIMIT, || {
-            // To run ipvsadm is dear here; to look whether it is worthwhile is not.
+            // Running ipvsadm is slow here, so do it only when `/proc` shows a change.
             let glimpse = self.farm().glimpse();
             if seen.as_ref() != Some(&glimpse) {
                 last = self.table();
@@ -155,13 +154,13 @@ impl Play {
         self.table_until(&format!("no {text}"), none);
     }
 
-    /// Waits until `probe` answers.
+    /// Waits until `probe` returns a value.
     #[track_caller]
     pub(crate) fn until<R>(&self, what: &str, probe: impl FnMut() -> Option<R>) -> R {
         eventually(what, LIMIT, probe)
     }
 
-    /// Waits until the FIFO has told `count` lines that contain `text` since the start.
+    /// Waits until the FIFO has received `count` lines that contain `text` since the start.
     #[track_caller]
     pub(crate) fn told(&self, text: &str, count: usize) {
         let lines = &self.fifo.as_ref().expect("built").lines;
@@ -176,25 +175,25 @@ impl Play {
         self.fifo.as_ref().expect("built").lines.entries()
     }
 
-    /// What the notify scripts were called with so far.
+    /// The arguments of all notify script calls so far.
     pub(crate) fn scripts(&self) -> Vec<String> {
         self.farm().director().read("/run/told").lines().map(str::to_owned).collect()
     }
 
-    /// The calls after the first `skip`, sorted: scripts run side by side.
+    /// The calls after the first `skip`, sorted because scripts run concurrently.
     pub(crate) fn sorted_scripts(&self, skip: usize) -> Vec<String> {
         let mut calls: Vec<String> = self.scripts().into_iter().skip(skip).collect();
         calls.sort();
         calls
     }
 
-    /// The calls of notify scripts once there are `count` of them, or after some patience.
+    /// The calls of notify scripts once there are `count` of them, or after a timeout.
     pub(crate) fn called_about(&self, count: usize) -> Vec<String> {
         let _ = wait_for("the scripts are called", LIMIT / 10, || self.scripts().len() >= count);
         self.scripts()
     }
 
-    /// What `look` sees once it has not changed for a while.
+    /// The result of `probe` once it has not changed for a while.
     pub(crate) fn rest<R: PartialEq>(&self, look: impl Fn(&Self) -> R) -> R {
         self.rest_for(REST, look)
     }
@@ -219,7 +218,7 @@ impl Play {
         assert!(found.is_some(), "never logged {text:?}");
     }
 
-    /// The lines of the log that contain one of `words`, without what stands before the word.
+    /// The log lines that contain one of `words`, each starting at that word.
     pub(crate) fn log_of(&self, words: &[&str]) -> Vec<String> {
         let log = self.farm().daemon().log();
         let cut = |line: &str| {
@@ -234,28 +233,28 @@ impl Play {
         self.farm().director().command(line).expect("the command")
     }
 
-    /// Runs a command of ours on the director: `server list`.
+    /// Runs a `standfast` command such as `server list` on the director.
     #[track_caller]
     pub(crate) fn command(&self, words: &str) -> String {
         self.run(&format!("/run/lab/standfast {words}"))
     }
 
-    /// As [`Play::command`], when it may fail.
+    /// As [`Play::command`], for a command that may fail.
     pub(crate) fn try_command(&self, words: &str) -> Option<String> {
         self.farm().director().command(&format!("/run/lab/standfast {words}")).ok()
     }
 
-    /// Lets time pass, for what must not happen.
+    /// Waits long enough for an unwanted event to show.
     pub(crate) fn quiet(&self) {
         thread::sleep(QUIET);
     }
 
-    /// Notes a fact, in which both programs must agree.
+    /// Notes a line of text on which both programs must agree.
     pub(crate) fn note(&mut self, fact: impl Into<String>) {
         self.notes.extend(fact.into().lines().map(|line| line.trim_end().to_owned()));
     }
 
-    /// Notes several.
+    /// Notes several lines under a title.
     pub(crate) fn note_all(&mut self, title: &str, facts: impl IntoIterator<Item = String>) {
         self.note(format!("{title}:"));
         for fact in facts {
@@ -263,8 +262,9 @@ impl Play {
         }
     }
 
-    /// Notes what `look` sees once that is as expected: a stalled daemon can rest in the middle of a change.
-    /// The reference has no expectation, and waits for a long rest instead. Returns the number of facts.
+    /// Notes the result of `probe` once it is as expected, because a stalled daemon can look stable in the middle of a
+    /// change. The reference run has no expectation, and waits until the result has long been stable. Returns the
+    /// number of lines.
     pub(crate) fn note_settled(
         &mut self,
         title: &str,
@@ -272,7 +272,7 @@ impl Play {
     ) -> usize {
         let facts = match &self.expected {
             None => self.rest_for(QUIET, &look),
-            // After the first difference the scenario has failed, and waiting is of no use.
+            // After the first difference the scenario has failed, so do not wait.
             Some(expected) if !expected.starts_with(&self.notes) => look(self),
             Some(expected) => {
                 let below_title = expected.iter().skip(self.notes.len() + 1);
@@ -292,7 +292,7 @@ impl Play {
         self.notes.iter().flat_map(|line| [line, "\n"]).collect()
     }
 
-    /// What happened, for a report about a failure.
+    /// The notes, notifications, table and log, for a failure report.
     pub(crate) fn story(&self) -> String {
         let Some(farm) = &self.farm else { return String::new() };
         let table = farm.table().unwrap_or_else(|error| vec![error.to_string()]);

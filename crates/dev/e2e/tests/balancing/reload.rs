@@ -41,7 +41,7 @@ fn text(settings: &str, reals: &str) -> String {
     format!("{GLOBAL}{}", server(&format!("{VIP} 80"), &settings, reals))
 }
 
-/// A client that keeps a connection busy and opens new ones until it is told to stop.
+/// A client that keeps connections busy and opens new ones until it is stopped.
 struct Traffic {
     stop: Arc<AtomicBool>,
     opened: Arc<AtomicUsize>,
@@ -49,7 +49,7 @@ struct Traffic {
 }
 
 impl Traffic {
-    /// `count` connections that stay open, and a stream of short ones.
+    /// Opens `count` long-lived connections and starts a stream of short ones.
     fn begin(play: &Play, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let opened = Arc::new(AtomicUsize::new(0));
@@ -94,7 +94,7 @@ impl Traffic {
         });
     }
 
-    /// Every connection was served until the end.
+    /// Stops the client and asserts that no connection failed.
     #[track_caller]
     fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
@@ -128,13 +128,13 @@ fn under_traffic(play: &mut Play) {
     let traffic = Traffic::begin(play, 4);
     traffic.goes_on(play);
     let other = server(&format!("{VIP} 443"), "lb_algo rr\n  lb_kind NAT\n  protocol TCP", &two);
-    // Nothing, another weight, another server, another virtual server.
+    // Reload with no change, another weight, another server, and another virtual server.
     play.reload(&text("", &two));
     traffic.goes_on(play);
     play.reload(&text("", &(checked(1, 5) + &checked(2, 1))));
     play.has("-r 203.0.113.11:80 -m -w 5");
     traffic.goes_on(play);
-    // (Not another scheduler: the kernel itself refuses connections while it takes one away.)
+    // Not with another scheduler: the kernel itself refuses connections while it replaces one.
     let three = two.clone() + &checked(3, 1);
     play.reload(&text("", &three));
     play.has("203.0.113.13");
@@ -175,11 +175,11 @@ fn removed_and_added(play: &mut Play) {
     play.start(&text("alpha", &(checked(1, 1) + &checked(2, 1))));
     play.told("UP", 3);
     play.called_about(2);
-    // A living server goes: its notify_down runs.
+    // Removing a healthy server runs its notify_down.
     play.reload(&text("alpha", &checked(1, 1)));
     play.has_no("203.0.113.12");
     play.note_settled("scripts when r2 has gone", |play| play.sorted_scripts(0));
-    // It comes again, and with it one that is dead, from the start.
+    // Add it again, together with a server that is down from the start.
     play.reload(&text("alpha", &(checked(1, 1) + &checked(2, 1) + &checked(3, 1))));
     play.has("203.0.113.12");
     play.quiet();
@@ -188,7 +188,7 @@ fn removed_and_added(play: &mut Play) {
     play.stop();
 }
 
-/// Keepalived 2.2.7 forgets them.
+/// Keepalived 2.2.7 ignores changed thresholds.
 fn thresholds(play: &mut Play) {
     play.director_only();
     let limited = |upper: u32| {
@@ -225,7 +225,7 @@ fn group_member_removed(play: &mut Play) {
     play.stop();
 }
 
-/// Counters survive, so nothing was deleted and added again; and only one thing changes.
+/// A reload changes only what differs. The counters survive, which shows that nothing was deleted and added again.
 fn one_change(play: &mut Play) {
     play.build(2);
     let _servers = echoes(play, 2);

@@ -14,23 +14,23 @@ use lab::Namespace;
 /// What a TCP server does with a connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Manner {
-    /// Says this at once and closes.
+    /// Sends these bytes at once and closes.
     Says(Vec<u8>),
-    /// Says this at once and waits until the client closes.
+    /// Sends this text at once and waits until the client closes.
     Greets(&'static str),
-    /// Reads a request up to its empty line, answers, closes.
+    /// Reads a request head, sends this response and closes.
     Answers(Vec<u8>),
-    /// The answer of each path in turn: the first whose path the request names.
+    /// Sends the response for the first path that the request matches.
     AnswersPaths(Vec<(&'static str, Vec<u8>)>),
-    /// The same over TLS.
+    /// As `Respond`, over TLS.
     AnswersSecurely(Vec<u8>),
-    /// A dialogue: a greeting, and an answer to each line.
+    /// Sends a greeting, and then one response for each line received.
     Talks(Vec<&'static str>),
-    /// Sends back what comes, until the client closes.
+    /// Echoes all data until the client closes.
     Echoes,
-    /// Keeps the connection and says nothing.
+    /// Keeps the connection open and sends nothing.
     Silent,
-    /// The first manner for so many connections, and then the second.
+    /// The first behaviour for this many connections, and then the second.
     First(usize, Box<(Manner, Manner)>),
     /// Closes at once.
     Closes,
@@ -38,13 +38,13 @@ pub(crate) enum Manner {
     Resets,
 }
 
-/// An HTTP answer with this status and body.
+/// An HTTP response with this status and body.
 pub(crate) fn http(status: &str, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
 impl Manner {
-    /// The manner for one more connection.
+    /// The behaviour for the next connection.
     fn next(&mut self) -> Self {
         match self {
             Self::First(0, both) => both.1.next(),
@@ -83,7 +83,7 @@ impl Tcp {
         Self { listener, manner, count, thread: Some(thread) }
     }
 
-    /// From the next connection on.
+    /// Changes the behaviour for new connections.
     pub(crate) fn becomes(&self, manner: Manner) {
         *self.manner.lock().unwrap_or_else(PoisonError::into_inner) = manner;
     }
@@ -105,12 +105,12 @@ impl Drop for Tcp {
     }
 }
 
-/// How long a client may be silent, unless the manner waits for its end.
+/// The read timeout, except for behaviours that wait for the client to close.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn behave(mut stream: TcpStream, manner: &Manner) {
     let _ = stream.set_read_timeout(Some(PATIENCE));
-    // Whatever the client does to us: the connection just ends.
+    // Any error just ends the connection.
     let _ = match manner {
         Manner::Says(words) => stream.write_all(words),
         // A drain waits for this connection, however long the commands of a busy machine take.
@@ -138,7 +138,7 @@ fn behave(mut stream: TcpStream, manner: &Manner) {
     };
 }
 
-/// What is still to come is read, so that closing does not reset the connection.
+/// Reads the remaining input, so that closing does not reset the connection.
 fn finish(stream: &mut TcpStream) {
     let _ = stream.shutdown(Shutdown::Write);
     let _ = stream.read_to_end(&mut Vec::new());
@@ -170,7 +170,7 @@ fn talk(stream: &mut TcpStream, lines: &[&str]) -> std::io::Result<()> {
 }
 
 fn echo(stream: &mut TcpStream) -> std::io::Result<()> {
-    // The soak's client may be silent for minutes, and closes in the end.
+    // The soak test's client may be idle for minutes.
     stream.set_read_timeout(None)?;
     let mut chunk = [0_u8; 2048];
     loop {
@@ -205,7 +205,7 @@ fn securely(stream: &mut TcpStream, answer: &[u8]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What a UDP server makes of a datagram; `None`: no answer.
+/// Computes the reply to a datagram, if there is one.
 pub(crate) type Reply = fn(&[u8]) -> Option<Vec<u8>>;
 
 /// A UDP server; its port is closed when it is dropped.
@@ -240,7 +240,7 @@ impl Udp {
         Self { reply, stop, count, thread: Some(thread) }
     }
 
-    /// From the next datagram on.
+    /// Changes the reply to further datagrams.
     pub(crate) fn becomes(&self, reply: Reply) {
         *self.reply.lock().unwrap_or_else(PoisonError::into_inner) = reply;
     }

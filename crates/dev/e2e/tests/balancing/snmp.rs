@@ -17,16 +17,16 @@ agentaddress udp:127.0.0.1:161
 trap2sink 127.0.0.1:162 public
 ";
 
-/// The emulated machine takes its time. Ours has to answer each request.
+/// The emulated machine is slow, but Standfast must respond to every request without a retry.
 const ASKS_ONCE: &str = "agentXTimeout 60\nagentXRetries 0\n";
 
-/// Keepalived drops a request without a word if it is held up for a third of a second while it works on it.
+/// Keepalived silently drops a request if it is delayed for a third of a second while handling it.
 const ASKS_AGAIN: &str = "agentXTimeout 10\nagentXRetries 5\n";
 
 /// `check` of KEEPALIVED-MIB.
 const CHECK: &str = ".1.3.6.1.4.1.9586.100.5.3";
 
-/// What a virtual server says for its checks: we show it at the real servers, where it holds.
+/// A virtual server's check settings. Standfast shows them on the real servers, where they apply.
 const LEFT_OUT: [&str; 2] = [
     ".3.1.57. .3.1.58. .3.1.59. .3.1.60. .3.1.65. .3.1.66. .3.1.67.",
     ".4.1.41. .4.1.43. .4.1.44. .4.1.45. .4.1.46. .4.1.48. .4.1.49. .4.1.50. .4.1.51.",
@@ -92,14 +92,14 @@ fn servers(play: &mut Play) {
         play,
         "snmptrapd -C -c /run/snmptrapd.conf -On -F told:%v\\n -Lf /run/traps -p /run/snmptrapd.pid udp:127.0.0.1:162",
     );
-    // No modules but access control. That of interfaces reads them every three seconds; where this takes as long,
-    // as it does while other scenarios build their networks, snmpd does nothing else any more.
+    // Load only the access control module. The interfaces module polls every three seconds, and blocks snmpd completely
+    // if a poll takes that long, as it does while other scenarios build their networks.
     net_snmp(play, "snmpd -I vacm_conf -C -c /run/snmpd.conf -Lf /run/snmpd.log -p /run/snmpd.pid");
     play.until("snmpd listens", || {
         play.farm().director().outside("/run/agentx").exists().then_some(())
     });
-    // The daemon inherits this. Other scenarios must not hold it up: then Keepalived drops requests, and ours
-    // shows its balancer as one that hangs.
+    // The daemon inherits this priority. If other scenarios delayed it, Keepalived would drop requests and Standfast
+    // would report its balancer as hung.
     let thread = director.tid();
     play.run(&format!("renice --priority -10 --pid {thread}"));
     play.start(&text());
@@ -133,7 +133,7 @@ fn servers(play: &mut Play) {
         play.note(answer.trim());
         play.has(&format!("203.0.113.{line} -w {weight}"));
     }
-    // It has the weight that it had: its check counts again.
+    // With its original weight restored, the server follows its check again.
     play.farm().director().write("/run/more", "5\n").expect("a file");
     play.has("203.0.113.15:0 -g -w 6");
 

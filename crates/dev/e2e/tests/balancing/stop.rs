@@ -44,7 +44,7 @@ fn stop(play: &mut Play, global: &str, arguments: &[&str]) {
     play.stop();
     let table = play.table();
     play.note_all("table after the end", table);
-    // With a flush Keepalived tells nothing of the real servers, and its scripts may die with it.
+    // With a flush Keepalived sends no notifications for real servers, and its scripts may be killed when it exits.
     play.rest(Play::fifo);
     play.note_settled("FIFO", |play| {
         let mut fifo = play.fifo();
@@ -58,7 +58,7 @@ fn stop(play: &mut Play, global: &str, arguments: &[&str]) {
     }
 }
 
-/// The stop ends as a planned one does, also if the process that cleans up is killed too.
+/// A stop cleans up after a hung role, even if the process that cleans up is killed too.
 fn hanging(play: &mut Play) {
     play.director_only();
     let text = format!("child_wait_time 1\n{}", text("lvs_sync_daemon lo"));
@@ -85,7 +85,7 @@ fn hanging(play: &mut Play) {
     assert!((0..10).any(|_| stop(&["-C"], true)), "the second process was never killed in time");
 }
 
-/// Both halves in one daemon: a stop ends both, and the parent's death too.
+/// VRRP and the balancer in one daemon: a stop ends both.
 fn beside(play: &mut Play) {
     play.build(1);
     let vrrp = "vrrp_instance V {\n  interface front\n  virtual_router_id 51\n  priority 150\n  \

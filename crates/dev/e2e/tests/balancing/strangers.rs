@@ -14,7 +14,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 const RR: &str = "lb_algo rr\n  lb_kind NAT\n  protocol TCP";
 
-/// Somebody's service with a server, by address and by mark.
+/// Adds services of another program, by address and by mark.
 fn strangers(play: &Play) {
     for line in [
         "ipvsadm -A -t 198.51.100.77:80 -s lc",
@@ -46,8 +46,8 @@ fn left_alone(play: &mut Play) {
     assert_eq!(play.table(), before, "after the end");
 }
 
-/// Keepalived keeps the stranger's scheduler and weights; ours makes the service what the file
-/// says. Both keep a stray server at a first start and take the whole service away at the end.
+/// Keepalived keeps the existing scheduler and weights; Standfast changes them to match the file. Both keep an unknown
+/// server at the first start, and remove the whole service when they stop.
 fn existing(play: &mut Play) {
     play.director_only();
     for line in [

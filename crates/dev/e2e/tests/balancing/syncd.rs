@@ -29,7 +29,7 @@ fn text(daemon: &str) -> String {
         )
 }
 
-/// The lines of `ipvsadm -Ln --daemon` that say something.
+/// The non-empty lines of `ipvsadm -Ln --daemon`.
 fn daemons(play: &Play) -> Vec<String> {
     let text = play.run("ipvsadm -Ln --daemon");
     text.lines().map(|line| line.trim().to_owned()).filter(|line| !line.is_empty()).collect()
@@ -68,7 +68,7 @@ fn following(play: &mut Play) {
         )
     };
     play.start_with(&(text("front V id 7") + &instance(254)), &["-D"]);
-    // It is a backup for two minutes, or until it hears a master leave.
+    // The instance stays BACKUP for two minutes, or until it receives priority 0.
     let backup = wait_daemons(play, "the backup daemon", |lines| {
         lines.len() == 1 && lines[0].starts_with("backup")
     });

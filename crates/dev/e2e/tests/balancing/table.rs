@@ -44,7 +44,7 @@ fn follow(play: &mut Play, steps: &[String]) {
     assert!(left.is_empty() || !play.standfast(), "left behind: {left:?}");
 }
 
-/// The last virtual server of each text; its firewall mark tells which text it was.
+/// The last virtual server of each configuration. Its firewall mark identifies the step.
 fn sentinel(index: usize) -> String {
     let mark = format!("fwmark {}", MARKS + index);
     server(&mark, "lb_algo rr\n  lb_kind NAT", &real("203.0.113.254 80", "weight 1"))
@@ -65,7 +65,7 @@ fn settle(play: &Play, index: usize) {
         matches!(marks.as_slice(), [only] if only.starts_with(&mark))
             && lines.iter().any(|line| line.starts_with("-> CB0071FE:"))
     };
-    // A long table may lack lines while other scenarios have their own (`Farm::glimpse`).
+    // A long table may lack lines while other scenarios have tables too (`Farm::glimpse`).
     play.until("the table is complete, and rests", || {
         complete(&play.farm().glimpse()).then_some(())?;
         complete(&play.rest(|play| play.farm().glimpse())).then_some(())

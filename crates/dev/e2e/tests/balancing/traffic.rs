@@ -22,7 +22,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// A connection to `to`, from `from` when given, that stays open, and who greeted.
+/// Connects to `to`, optionally from `from`. Returns the open connection and the name of the server.
 #[track_caller]
 pub(crate) fn connect(play: &Play, to: &str, from: Option<&str>) -> (TcpStream, String) {
     let to: SocketAddr = to.parse().expect("an address");
@@ -42,13 +42,13 @@ pub(crate) fn connect(play: &Play, to: &str, from: Option<&str>) -> (TcpStream, 
     attempt.unwrap_or_else(|error| panic!("no answer from {to}: {error}"))
 }
 
-/// Connects and closes: who greeted.
+/// Connects, closes, and returns the name of the server.
 #[track_caller]
 pub(crate) fn ask(play: &Play, to: &str, from: Option<&str>) -> String {
     connect(play, to, from).1
 }
 
-/// Sends a datagram: who answered.
+/// Sends a datagram and returns the name of the server that replied.
 #[track_caller]
 pub(crate) fn ask_udp(play: &Play, to: &str) -> String {
     let to: SocketAddr = to.parse().expect("an address");
@@ -64,7 +64,7 @@ pub(crate) fn ask_udp(play: &Play, to: &str) -> String {
     attempt.unwrap_or_else(|error| panic!("no answer from {to}: {error}"))
 }
 
-/// How often each answered.
+/// Counts the occurrences of each name.
 pub(crate) fn tally(names: &[String]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for name in names {
@@ -120,9 +120,9 @@ fn schedulers(play: &mut Play) {
             "sh" | "mh" => (0..12)
                 .map(|round| ask(play, &to, Some(&format!("198.51.100.{}", 200 + round % 6))))
                 .collect(),
-            // Who has how many open connections decides.
+            // These schedulers decide by the number of open connections.
             "lc" | "wlc" | "sed" | "nq" | "ovf" => {
-                // Who has too many gets no more of ovf, and in the end nobody does.
+                // ovf skips a server that is at its limit, so stay below the sum of the limits.
                 let count = if *scheduler == "ovf" { 6 } else { 12 };
                 let open: Vec<_> = (0..count).map(|_| connect(play, &to, None)).collect();
                 open.into_iter().map(|(_, name)| name).collect()
@@ -139,7 +139,7 @@ fn schedulers(play: &mut Play) {
             "sh" | "mh" => assert_eq!(names[..6], names[6..], "{scheduler}: as last time"),
             _ => {}
         }
-        // Those by locality depend on how many connections are still closing.
+        // The locality-based schedulers depend on how many connections are still closing.
         if !scheduler.starts_with("lblc") {
             play.note(format!("{scheduler}: {tally}"));
         }

@@ -29,7 +29,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// Three real servers of weights 3, 2 and 1 that are looked at every second.
+/// Three real servers with weights 3, 2 and 1 that are checked every second.
 fn text(settings: &str, each: &str) -> String {
     let servers: String = (1..=3)
         .map(|number| {
@@ -49,7 +49,7 @@ fn text(settings: &str, each: &str) -> String {
     format!("{GLOBAL}{}", server("198.51.100.100 80", &settings, &servers))
 }
 
-/// The words with which lines of the log begin that people look for.
+/// The starts of the log lines that operators search for.
 const LOGGED: &[&str] = &[
     "Removing service",
     "Adding service",
@@ -71,7 +71,7 @@ fn serve(play: &Play, number: usize) -> Tcp {
     Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Greets("ok"))
 }
 
-/// Notes what was told since the last time; scripts run side by side, so their order is nobody's.
+/// How many notifications and log lines have been noted. Script calls are sorted, because scripts run concurrently.
 #[derive(Default)]
 struct Seen {
     fifo: usize,
@@ -80,7 +80,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// As [`Seen::note`] when the order is chance; the log counts what was first, so it is left out.
+    /// As [`Seen::note`], for events in random order. The log depends on that order, so it is skipped.
     fn note_sorted(&mut self, play: &mut Play, title: &str) {
         play.rest(Play::fifo);
         play.note_settled(&format!("table when {title}"), Play::table);
@@ -95,7 +95,8 @@ impl Seen {
         self.logged = play.log_of(LOGGED).len();
     }
 
-    /// After a planned stop. The last scripts of Keepalived may die with it; ours all run.
+    /// Notes the state after a planned stop. Keepalived may kill its last scripts when it exits; Standfast runs them
+    /// all.
     fn note_end(&mut self, play: &mut Play) {
         let table = play.table();
         play.note_all("table when it has ended", table);
@@ -109,7 +110,7 @@ impl Seen {
     }
 
     fn note(&mut self, play: &mut Play, title: &str) {
-        // Time for a change that should not come.
+        // Allow time for an unexpected change.
         play.rest(Play::fifo);
         play.note_settled(&format!("table when {title}"), Play::table);
         self.fifo += play.note_settled("FIFO", |play| play.fifo().split_off(self.fifo));
@@ -127,12 +128,12 @@ fn rise_and_fall(play: &mut Play, settings: &str, each: &str) {
     play.table_until("all three", |lines| {
         lines.iter().filter(|it| it.starts_with("-a")).count() >= 3
     });
-    // Each was looked at: what happens at the start has happened.
+    // Once each server has been checked, the startup events are over.
     play.until("checks", || {
         servers.iter().flatten().all(|server| server.count() >= 2).then_some(())
     });
     if settings.contains("alpha") {
-        // All three are up for the first time in the same moment: in which order is chance.
+        // All three come up at the same moment, in random order.
         seen.note_sorted(play, "all are up");
     } else {
         seen.note(play, "all are up");
@@ -211,7 +212,7 @@ fn suspended(play: &mut Play) {
     looks(play);
     for round in 0..2 {
         play.run("ip addr del 198.51.100.100/32 dev front");
-        // A check that is under way may end, and the daemon has to hear of it first.
+        // A running check may still finish, and the daemon needs time to notice the change.
         let last = play.rest(|_| server.count());
         play.quiet();
         play.quiet();

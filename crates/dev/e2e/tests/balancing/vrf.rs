@@ -67,7 +67,7 @@ fn build_two(play: &mut Play) {
     play.run("ip -4 address flush dev front");
 }
 
-/// The instance has waited for its source address, and takes it when it comes.
+/// Adds the source address that the instance is waiting for, and expects it to become MASTER.
 fn starts_with_its_address(play: &Play) {
     play.run(&format!("ip address add {OWN}/24 dev front"));
     play.log("(V) Entering MASTER STATE");
@@ -85,7 +85,7 @@ fn own_address_is_virtual_elsewhere(play: &mut Play) {
     starts_with_its_address(play);
 }
 
-/// Keepalived hears nothing then, and becomes a second MASTER.
+/// Keepalived receives no adverts in this case, and becomes a second MASTER.
 fn unicast_source_is_elsewhere(play: &mut Play) {
     build_two(play);
     play.run(&format!("ip address add {OWN}/24 dev back"));

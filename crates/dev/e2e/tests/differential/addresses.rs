@@ -24,7 +24,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("static_addresses_and_routes_stay", statics),
 ];
 
-/// Cuts the machines off, starts both with the same, waits until both have `vip`.
+/// Isolates the machines, starts both with the same configuration, and waits until both have `vip`.
 fn both(stage: &mut Stage, conf: &Conf, vip: &str) {
     stage.lab.mute(1, 0).expect("cut off");
     let started = stage.start(1, conf);
@@ -39,7 +39,7 @@ fn both(stage: &mut Stage, conf: &Conf, vip: &str) {
 fn kernel(stage: &Stage, node: usize, command: &str) -> Vec<Value> {
     let text = stage.lab.node(node).command(command).expect("ip");
     let mut list: Vec<Value> = serde_json::from_str(text.trim()).unwrap_or_default();
-    // What the kernel adds by itself for interfaces and addresses.
+    // Skip the entries that the kernel adds for interfaces and addresses.
     list.retain(|entry| entry["protocol"] != "kernel");
     for entry in &mut list {
         neutral(entry);
@@ -50,7 +50,7 @@ fn kernel(stage: &Stage, node: usize, command: &str) -> Vec<Value> {
 fn neutral(value: &mut Value) {
     match value {
         Value::Object(map) => {
-            // Who added it is ours to mark; the rest is the hardware's, or grows old.
+            // Standfast tags its addresses with a protocol. The other keys depend on the hardware or on time.
             for key in ["protocol", "address", "link_netnsid", "valid_life_time", "metric_age"] {
                 if key != "protocol" || map.contains_key("local") {
                     map.remove(key);
@@ -170,7 +170,7 @@ fn other_family(stage: &mut Stage) {
     gone(stage);
 }
 
-/// Each interface has a VMAC for each family, and the machines stay as they were.
+/// Each interface gets a VMAC for each family, and a stop restores the machines.
 fn vmacs(stage: &mut Stage) {
     let conf = Conf::v3()
         .after("global_defs {\n  vmac_addr_prefix vip\n  disable_local_igmp\n}")
@@ -214,7 +214,7 @@ fn vmacs(stage: &mut Stage) {
     }
 }
 
-/// The same list on both machines, different from before; and as before when it is over.
+/// Checks that `commands` list the same `count` new entries on both machines, and that a stop removes them.
 fn held_while_master(stage: &mut Stage, conf: &Conf, commands: &[&str], count: usize) {
     let list = |stage: &Stage, node: usize| -> Vec<Value> {
         commands.iter().flat_map(|command| kernel(stage, node, command)).collect()
@@ -264,7 +264,7 @@ fn rules(stage: &mut Stage) {
     held_while_master(stage, &conf, &["ip -j -d rule show", "ip -j -d -6 rule show"], 6);
 }
 
-/// The sysctl stays as the master left it while it has addresses; both do the same.
+/// Both programs keep the sysctl set while the master has addresses.
 fn promote(stage: &mut Stage) {
     let conf = Conf::v3().with("promote_secondaries");
     both(stage, &conf, VIP);

@@ -16,7 +16,7 @@ pub(crate) struct Conf {
     pub(crate) advert: f64,
     pub(crate) interface: &'static str,
     pub(crate) vips: Vec<String>,
-    /// Lines inside of the instance.
+    /// Lines inside the instance.
     pub(crate) lines: Vec<String>,
     /// Text before the instance: global_defs, scripts, groups.
     pub(crate) before: String,
@@ -133,7 +133,7 @@ impl fmt::Display for Conf {
     }
 }
 
-/// Whether we are root only in a user namespace, where `/` belongs to nobody.
+/// Whether we are root only in a user namespace, where `/` has an unmapped owner.
 pub(crate) fn rootless() -> bool {
     std::fs::metadata("/").is_ok_and(|root| root.uid() != 0)
 }

@@ -26,7 +26,7 @@ const INSTANCE: &str = "/org/keepalived/Vrrp1/Instance/eth0/51/IPv4";
 const OF_DAEMON: &str = "org.keepalived.Vrrp1.Vrrp";
 const OF_INSTANCE: &str = "org.keepalived.Vrrp1.Instance";
 
-/// A system bus as distributions have it: what no policy allows is refused.
+/// A system bus configured as in distributions: everything that no policy allows is denied.
 const BUS: &str = r#"<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
  "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
 <busconfig>
@@ -50,10 +50,10 @@ const BUS: &str = r#"<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus C
 </busconfig>
 "#;
 
-/// What the monitor writes.
+/// The monitor's output file.
 const SIGNALS: &str = "/run/dbus/signals";
 
-/// The policy that our packages bring along.
+/// The policy that our packages install.
 const POLICY: &str = include_str!("../../../../../packaging/dbus/standfast.conf");
 
 /// A process that does not outlive its scenario.
@@ -75,9 +75,9 @@ fn spawn(machine: &Namespace, line: &str, output: &str) -> Reaped {
     Reaped(child.unwrap_or_else(|error| panic!("cannot run `{line}`: {error}")))
 }
 
-/// The system bus of n1, and who listens to its signals.
+/// The system bus of n1, and a monitor of its signals.
 struct Bus {
-    /// Number of signals that [`Self::hears`] has passed.
+    /// The number of signals that [`Self::hears`] has consumed.
     passed: usize,
     _monitor: Reaped,
     _daemon: Reaped,
@@ -93,7 +93,7 @@ impl Bus {
         let answers = || machine.command("busctl --system list");
         eventually("the bus responds", s(10.0), answers);
         let monitor = spawn(machine, "busctl --system --json=short monitor", SIGNALS);
-        // It hears who comes and goes.
+        // Each connection to the bus causes a signal.
         let listens = || {
             let _ = machine.command("busctl --system list");
             machine.read(SIGNALS).contains("NameOwnerChanged")
@@ -102,7 +102,7 @@ impl Bus {
         Self { passed: 0, _monitor: monitor, _daemon: daemon }
     }
 
-    /// Waits for a signal after those that came before.
+    /// Waits for `signal` among the signals that have not been consumed.
     #[track_caller]
     fn hears(&mut self, stage: &Stage, signal: &str) {
         let place = || signals(stage).iter().skip(self.passed).position(|it| it == signal);
@@ -137,7 +137,7 @@ fn told(stage: &Stage, line: &str) -> String {
     busctl(stage, line).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// The words of `busctl introspect`, which stand in columns.
+/// The lines of `busctl introspect`, without column padding.
 fn description(stage: &Stage, object: &str) -> Vec<String> {
     let text = told(stage, &format!("introspect {NAME} {object}"));
     text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
@@ -149,7 +149,7 @@ fn conf() -> Conf {
     conf.after("global_defs {\n  enable_dbus\n}")
 }
 
-/// What every object has.
+/// The interfaces that every object has.
 const STANDARD: [&str; 11] = [
     "NAME TYPE SIGNATURE RESULT/VALUE FLAGS",
     "org.freedesktop.DBus.Introspectable interface - - -",
@@ -177,7 +177,7 @@ fn service(stage: &mut Stage) {
     bus.hears(stage, "Vrrp VrrpStarted");
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
-    // What is there.
+    // Objects and interfaces.
     let tree = told(stage, &format!("tree --list {NAME}"));
     assert!([DAEMON, INSTANCE].iter().all(|it| tree.lines().any(|line| line == *it)), "{tree}");
     let own = [
@@ -214,7 +214,7 @@ fn service(stage: &mut Stage) {
         assert!(busctl(stage, &wrong).is_err(), "{wrong}");
     }
 
-    // Orders.
+    // Methods.
     let order = |name| format!("call {NAME} {DAEMON} {OF_DAEMON} {name}");
     let before = announcements(stage);
     told(stage, &format!("call {NAME} {INSTANCE} {OF_INSTANCE} SendGarp"));
@@ -230,7 +230,7 @@ fn service(stage: &mut Stage) {
     assert!(stage.file(1, file, s(5.0), sent) > 0);
     told(stage, &order("PrintStats"));
 
-    // Everybody may look, and only root may give orders.
+    // Every user may read properties, but only root may call methods.
     if !e2e::lacks_root() {
         let machine = stage.lab.node(1);
         let nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups busctl --system";
@@ -242,7 +242,7 @@ fn service(stage: &mut Stage) {
         assert_eq!(state.expect("an answer"), "(us) 2 \"Master\"\n");
     }
 
-    // A better router comes and goes.
+    // A router with a higher priority starts and stops.
     let better = Conf::v3().priority(200);
     stage.start(2, &better);
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 1");
@@ -250,7 +250,7 @@ fn service(stage: &mut Stage) {
     stage.stop(2);
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
-    // Another instance, by a reload.
+    // Replace the instance by a reload.
     let other = Conf { vrid: 52, ..conf };
     stage.lab.write(1, "/run/keepalived.conf", &other.to_string()).expect("a file");
     told(stage, &order("ReloadConfig"));
@@ -259,7 +259,7 @@ fn service(stage: &mut Stage) {
     let tree = told(stage, &format!("tree --list {NAME}"));
     assert!(tree.contains("/52/IPv4") && !tree.contains("/51/IPv4"), "{tree}");
 
-    // Who wants the name in place of its owner, and not later (6), is told that it is taken (3).
+    // A request to replace the name's owner without queueing (flags 6) gets the reply that the name is taken (3).
     let request = "call org.freedesktop.DBus / org.freedesktop.DBus RequestName su";
     assert_eq!(told(stage, &format!("{request} {NAME} 6")).trim(), "u 3");
 
@@ -272,7 +272,7 @@ fn lines(stage: &Stage, text: &str) -> usize {
     stage.lab.daemon(1).log().iter().filter(|line| line.text.contains(text)).count()
 }
 
-/// Whatever happens to the bus and to the role, the address stays.
+/// Restarts of the bus or of the D-Bus role do not affect the address.
 fn restarts(stage: &mut Stage) {
     let conf = conf();
     let started = stage.start(1, &conf);
@@ -288,7 +288,7 @@ fn restarts(stage: &mut Stage) {
     let owner = told(stage, &format!("{owner} {NAME}"));
     let role: i32 = owner.trim().trim_start_matches("u ").parse().expect("a process id");
 
-    // A failover role that hangs is not told to be MASTER.
+    // A hung failover role is not reported as MASTER.
     let others = stage.lab.daemon(1).roles().into_iter().filter(|it| *it != role);
     let others: Vec<Pid> = others.map(Pid::from_raw).collect();
     let state = format!("get-property {NAME} {INSTANCE} {OF_INSTANCE} State");
@@ -302,7 +302,7 @@ fn restarts(stage: &mut Stage) {
     bus.hears(stage, "Vrrp VrrpStarted");
     bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
-    // Who asks for a reload learns why there was none.
+    // A refused reload returns the reason to the caller.
     stage.lab.write(1, "/run/keepalived.conf", "vrrp_instance A {\n").expect("a file");
     let refusal = busctl(stage, &format!("call {NAME} {DAEMON} {OF_DAEMON} ReloadConfig"));
     assert!(refusal.expect_err("a broken file").contains("vrrp_instance A cannot be used"));

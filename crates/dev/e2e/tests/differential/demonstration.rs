@@ -43,8 +43,8 @@ fn tells(stage: &mut Stage) {
     } else {
         assert!(stop > s(0.3) && stop < s(3.0) + stall, "{report:?}");
     }
-    // A web server that dies takes the page along that it was asked for, and no other; a reload costs none. A proxy that
-    // dies costs a second or two.
+    // A dying web server fails at most the request that it was serving, and a reload fails none. A dying proxy causes
+    // an outage of a second or two.
     assert!(report.server.failed <= 1, "{report:?}");
     assert_eq!(report.reload.failed, 0, "{report:?}");
     assert!(report.worker.is_none_or(|it| it.without < s(1.5) + stall), "{report:?}");

@@ -6,15 +6,15 @@ use lab::subject::Subject;
 /// A behaviour of Standfast that Keepalived 2.2.7 does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// A virtual address that somebody deletes is put back at once. Keepalived says farewell,
-    /// goes to BACKUP and elects itself again after its timer.
+    /// A virtual address that another program deletes is restored at once. Keepalived sends priority 0, enters BACKUP
+    /// and becomes MASTER again after its timer.
     PutsBack,
-    /// The VRRP process is killed: the address stays, no other node notices. Keepalived's new
-    /// process begins with removing the address.
+    /// When the VRRP process is killed, the address stays and no other node notices. Keepalived's new process first
+    /// removes the address.
     SurvivesKill,
     /// A planned stop keeps the address until the successor has it. Keepalived removes it first.
     MakesBeforeBreak,
-    /// With `fast_takeover on` a master is watched by BFD, if both nodes do this.
+    /// With `fast_takeover on` on both nodes, BFD monitors the master.
     WatchesByBfd,
 }
 

@@ -65,7 +65,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 const PASS: &str = "authentication {\n    auth_type PASS\n    auth_pass secret12\n  }";
 const AH: &str = "authentication {\n    auth_type AH\n    auth_pass secret12\n  }";
 
-/// The whole life of a pair: n1 has 150, n2 has 100. n1 becomes master, stops, comes back.
+/// The life cycle of a pair with priorities 150 (n1) and 100 (n2): n1 becomes master, stops, and returns.
 fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     let (high, low) = (conf(1).priority(150), conf(2));
     let vip = if low.vips[0].contains(':') { VIP6 } else { VIP };
@@ -91,11 +91,11 @@ fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     if let Some(local) = local {
         stage.holds(1, local, true);
     }
-    // The backup hears the master: it waits longer than its timer, and nothing changes.
+    // The backup receives adverts, so nothing changes even after its timer would have expired.
     stage.pass(1, 6, high.interval());
     stage.quiet(2, vip, started);
 
-    // A planned stop says farewell, and the backup waits only for its skew time.
+    // A planned stop sends priority 0, and the backup waits only for its skew time.
     let stopping = stage.stop(1);
     let (farewell, _) = stage.advert(1, stopping, s(0.0), "priority 0", |it| it.priority == 0);
     let second = stage.gets(2, vip, stopping, low.skew());
@@ -114,7 +114,7 @@ fn life(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     stage.holds(1, vip, false);
 }
 
-/// Whoever is first: in the end n1 has the address, and n2 has not.
+/// Whichever node starts first, n1 ends up with the address and n2 without it.
 fn together(stage: &mut Stage) {
     let (high, low) = (Conf::v3().priority(150), Conf::v3());
     let started = stage.start(2, &low);
@@ -125,14 +125,14 @@ fn together(stage: &mut Stage) {
     stage.holds(2, VIP, false);
 }
 
-/// Two nodes that do not understand each other are both master.
+/// Two nodes that reject each other's adverts are both master.
 fn both_masters(stage: &mut Stage, one: &Conf, two: &Conf) {
     let started = stage.start(1, one);
     stage.start(2, two);
     stage.gets(1, VIP, started, one.down());
     stage.gets(2, VIP, started, two.down());
-    // Keepalived restarts its own timer when it rejects a packet, so that one of two may be
-    // silent: anybody's advertisements are a clock.
+    // Keepalived restarts its advert timer when it rejects a packet, so one node may be silent. Count the adverts of
+    // either node.
     for _ in 0..3 {
         stage.pass_any(one.interval());
     }
@@ -171,7 +171,7 @@ fn adopted_interval(stage: &mut Stage) {
     took(stage.gets(2, VIP, cut, down) - last, down);
 }
 
-/// Both are master while they cannot hear each other; then the higher address stays.
+/// Both are master while they are isolated. Afterwards the node with the higher address stays master.
 fn equal_priority(stage: &mut Stage) {
     let conf = Conf::v3();
     stage.lab.mute(1, 0).expect("cut off");
@@ -220,7 +220,8 @@ fn owner(stage: &mut Stage) {
     stage.loses(2, VIP, late, s(0.0));
 }
 
-/// The virtual IP is the owner's real address. The backup must hear the owner while it holds that address itself.
+/// The virtual IP is the owner's real address. The backup must receive the owner's adverts while it holds that address
+/// itself.
 fn owner_returns(stage: &mut Stage, on_node: fn(Conf, usize) -> Conf) {
     const OWNED: &str = "198.51.100.1";
     stage
@@ -241,7 +242,7 @@ fn owner_returns(stage: &mut Stage, on_node: fn(Conf, usize) -> Conf) {
     stage.loses(2, OWNED, back, backup.down());
 }
 
-/// As with DHCP: the daemon is there before the owner's only address.
+/// As with DHCP, the daemon starts before the owner has its only address.
 fn owner_awaits_its_address(stage: &mut Stage) {
     const OWNED: &str = "198.51.100.1";
     let conf = Conf::v3().vips(&["198.51.100.1/24"]);
@@ -255,7 +256,7 @@ fn owner_awaits_its_address(stage: &mut Stage) {
     stage.advert(1, come, s(1.0), "priority 255", |it| it.priority == 255);
 }
 
-/// The owner's network configuration sets the address before the daemon starts, and finds it taken.
+/// The owner's network configuration adds the address before the daemon starts, and detects a duplicate.
 fn ipv6_owner_boots(stage: &mut Stage) {
     let conf = Conf::v3_ipv6().vips(&[VIP6_LOCAL, &format!("{VIP6}/64")]);
     let started = stage.start(2, &conf);
@@ -302,7 +303,7 @@ fn split_brain(stage: &mut Stage) {
     let (high, low) = (Conf::v3().priority(150), Conf::v3());
     let started = stage.start(1, &high);
     stage.gets(1, VIP, started, high.down());
-    // Not before: in a common start it may be MASTER for a moment, which would be taken for the split.
+    // Start n2 only now: in a simultaneous start it could be MASTER briefly, which would look like the split.
     stage.start(2, &low);
     stage.pass(1, 3, high.interval());
     let cut = stage.lab.mute(2, 0).expect("cut off");

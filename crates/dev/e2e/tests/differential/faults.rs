@@ -13,9 +13,9 @@ use crate::differential::stage::{Stage, ip, s, took};
 
 /// The hooks for both directions.
 const BOTH: &[&str] = &["input", "output"];
-/// All that firewalld lets pass while it reloads.
+/// The only traffic that firewalld accepts while it reloads.
 const ESTABLISHED: &str = "ct state established,related accept";
-/// Rules that come just too late for a BFD session: of that, only what follows its loss passes (a state other than Up).
+/// Rules that arrive just too late for a BFD session: only the packets after its loss pass (a state other than Up).
 const JUST_TOO_LATE: &str = "iif lo accept; udp dport 8784 @th,72,2 != 3 accept";
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -60,7 +60,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("client_sees_planned_stop", planned_stop),
 ];
 
-/// n1 is master with 150, n2 backup with 100. Returns when n1 had the address.
+/// Starts n1 as master with priority 150 and n2 as backup with 100. Returns both configurations.
 fn pair(stage: &mut Stage, conf: &Conf, vip: &str) -> (Conf, Conf) {
     let (high, low) = (conf.clone().priority(150), conf.clone());
     let started = stage.start(1, &high);
@@ -76,7 +76,7 @@ fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
     let (high, low) = pair(stage, conf, vip);
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
-    // The master sees that its carrier is gone and gives up; the backup waits its full timer.
+    // The master loses its carrier and releases the address. The backup waits for its full timer.
     stage.loses(1, vip, pulled, s(0.0));
     stage.log(1, "Entering FAULT STATE", pulled, s(0.0));
     let taken = stage.gets(2, vip, pulled, low.down());
@@ -89,7 +89,7 @@ fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
     stage.holds(2, vip, false);
 }
 
-/// Waits until n2 watches its master by BFD, if it ever will.
+/// Waits until n2 monitors its master by BFD, if this pair supports that.
 fn await_watch(stage: &Stage) {
     if stage.watches() {
         let status = || stage.lab.node(2).command("/run/lab/standfast status").unwrap_or_default();
@@ -97,7 +97,8 @@ fn await_watch(stage: &Stage) {
     }
 }
 
-/// The packet filter of a machine lets nothing pass its `hooks` for a second, but for what `passes` accepts. Nobody takes over.
+/// A machine's firewall drops all packets at its `hooks` for a second, except those that `passes` accepts. No takeover
+/// happens.
 fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     let nft = |stage: &Stage, text: &str| {
         stage.lab.node(node).feed(&["nft", "-f", "-"], text).expect("nft");
@@ -124,7 +125,7 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     stage.quiet(2, VIP, closed);
 }
 
-/// The backup stands still, and runs again a moment before its network does. Nobody takes over.
+/// The backup is suspended, and resumes shortly before its network does. No takeover happens.
 fn backup_moved(stage: &mut Stage) {
     let (high, _) = pair(stage, &Conf::fast(), VIP);
     await_watch(stage);
@@ -139,8 +140,8 @@ fn backup_moved(stage: &mut Stage) {
     stage.quiet(2, VIP, stopped);
 }
 
-/// The master is cut off for a moment, in which the backup draws the clients to itself and enters FAULT. The master
-/// hears no advert of that, and calls them back all the same.
+/// The master is cut off briefly, while the backup takes over the clients and enters FAULT. The master receives no
+/// advert from it, but must still announce the address again.
 fn fails_unheard(stage: &mut Stage, has_session: bool) {
     let conf = Conf::fast().with("garp_master_delay 0").with("track_interface {\n eth1\n }");
     let towards = |node: u8| {
@@ -165,8 +166,8 @@ fn fails_unheard(stage: &mut Stage, has_session: bool) {
     eventually("n1 announces the address again", s(10.0), again);
 }
 
-/// A network manager takes the master's own address and sets it again. Nobody takes over: the master would not hear
-/// of it, and the clients would stay with the backup.
+/// A network manager removes the master's own address and adds it again. No takeover may happen: the master would not
+/// notice it, and the clients would stay with the backup.
 fn source_away(stage: &mut Stage) {
     let high = Conf::fast().unicast(1, &[1, 2]).priority(150);
     let started = stage.start(1, &high);
@@ -196,10 +197,11 @@ fn vip_by_hand(stage: &mut Stage) {
     stage.loses(2, VIP, back, high.down());
 }
 
-/// Many write 255 for the preferred node, whose VIP floats like any other. Its routes go with its own address.
+/// Many users give the preferred node priority 255, although its VIP floats like any other. Losing its own address also
+/// removes its routes.
 fn priority_255_loses_its_address(stage: &mut Stage) {
     let backup = Conf::v3();
-    // Else the VIP would go with that address.
+    // With a longer prefix the VIP is not removed together with the node's own address.
     let preferred = backup.clone().vips(&[&format!("{VIP}/32")]).priority(255);
     let started = stage.start(1, &preferred);
     stage.gets(1, VIP, started, preferred.down());
@@ -215,7 +217,7 @@ fn priority_255_loses_its_address(stage: &mut Stage) {
     stage.loses(2, VIP, back, preferred.down());
 }
 
-/// As udev does with each new interface, where `sysctl.d` says so.
+/// Sets a strict `rp_filter` on the VMAC, as udev does on each new interface if `sysctl.d` says so.
 fn strict_filter(stage: &mut Stage) {
     const FILE: &str = "/proc/sys/net/ipv4/conf/v0/rp_filter";
     let conf = Conf::v3().with("use_vmac v0");
@@ -228,7 +230,7 @@ fn strict_filter(stage: &mut Stage) {
     eventually(&format!("rp_filter is {expected}"), s(5.0), is_so);
 }
 
-/// An advertisement a second, and not a word about BFD: a short gap moves nothing, and a loss takes three adverts.
+/// With one advert per second and no BFD, a short gap causes no failover, and a failover takes three intervals.
 fn usual_file(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v2(), VIP);
     let cut = stage.lab.mute(1, 0).expect("cut off");
@@ -258,7 +260,7 @@ fn fast_takeover(stage: &mut Stage) {
     }
 }
 
-/// Nobody sees a fault: both are master until the network is back, then the higher one stays.
+/// Neither node sees a fault. Both are master until the network is back, and then the higher priority wins.
 fn silent_network(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v3(), VIP);
     let cut = stage.lab.mute(1, 0).expect("cut off");
@@ -272,7 +274,7 @@ fn silent_network(stage: &mut Stage) {
     stage.quiet(1, VIP, cut);
 }
 
-/// A gateway sends its network's traffic to an uplink. Adverts to its peer do not go that way.
+/// A gateway routes its network's traffic to an uplink. Adverts to its peer must not take that route.
 fn source_rule(stage: &mut Stage) {
     let conf = Conf::v3()
         .unicast(1, &[1, 2])
@@ -283,7 +285,7 @@ fn source_rule(stage: &mut Stage) {
     stage.pass(1, 3, conf.interval());
 }
 
-/// The process id of the process that speaks VRRP.
+/// The pid of the VRRP process.
 fn role(stage: &Stage, node: usize) -> Pid {
     let roles = stage.lab.daemon(node).roles();
     assert_eq!(roles.len(), 1, "one child, the VRRP process: {roles:?}");
@@ -317,12 +319,12 @@ fn backup_role_killed(stage: &mut Stage) {
     stage.pass(1, 8, high.interval());
     stage.quiet(2, VIP, killed);
     stage.quiet(1, VIP, killed);
-    // And it still does its duty.
+    // The restarted backup can still take over.
     let stopping = stage.stop(1);
     stage.gets(2, VIP, stopping, low.down());
 }
 
-/// Without its parent the VRRP process must not go on alone.
+/// The VRRP process must exit when its parent dies.
 fn parent_killed(stage: &mut Stage) {
     let (_, low) = pair(stage, &Conf::v3(), VIP);
     let killed = stage.lab.now();
@@ -333,14 +335,14 @@ fn parent_killed(stage: &mut Stage) {
     took(taken - farewell, low.skew());
 }
 
-/// The kernel of n1 goes on answering for the address, and may keep the clients, until the next daemon removes it.
+/// The kernel of n1 keeps responding for the address, and may keep the clients, until the next daemon removes it.
 fn killed_and_started(stage: &mut Stage) {
     let conf = Conf::fast().with("nopreempt").with("garp_master_delay 60");
     let (high, low) = pair(stage, &conf, VIP);
     await_watch(stage);
     let killed = stage.lab.now();
     let daemon = stage.lab.daemon(1);
-    // Or one process would notice the end of another, and see to the address.
+    // Stop all processes first, or one would notice the death of another and remove the address.
     for pid in daemon.tree() {
         kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("a process of the daemon");
     }
@@ -398,8 +400,8 @@ fn own_address(stage: &mut Stage) {
     stage.gets(1, VIP, restored, conf.down());
 }
 
-/// Adverts have a cable of their own. When the master is switched off, the backup loses the carrier there, and its
-/// network manager removes the address.
+/// Adverts use a dedicated cable. When the master is powered off, the backup loses the carrier there, and its network
+/// manager removes the address.
 fn direct_cable(stage: &mut Stage) {
     let conf = Conf::v3().vips(&[&format!("{VIP} dev eth1")]).with("dont_track_primary");
     let (high, low) = (conf.clone().unicast(1, &[1, 2]).priority(150), conf.unicast(2, &[1, 2]));
@@ -439,7 +441,7 @@ fn planned_stop(stage: &mut Stage) {
             "make before break, yet an outage of {outage:?}"
         );
     } else {
-        // The address goes before the farewell is sent or just after it, and the backup waits.
+        // The address is removed just before or after the priority 0 advert, and the backup waits for its skew time.
         took(outage, low.skew());
     }
 }

@@ -61,12 +61,12 @@ fn one_cable(stage: &mut Stage) {
     stage.loses(2, VIP_B, plugged, high.down() * 2);
 }
 
-/// The backup cannot hear one of two instances: its group must not take only one over.
+/// The backup receives adverts for only one of two instances. Its group must not take over just the other.
 fn one_silent_link(stage: &mut Stage) {
     let (high, _) = pair(stage);
     let cut = stage.lab.mute(1, 1).expect("cut off");
     stage.pass(1, 16, high.interval());
-    // n2 still hears A, so B cannot go alone: all must want before any goes.
+    // n2 still receives adverts for A, so B cannot become MASTER: all members must be ready.
     stage.quiet(2, VIP, cut);
     stage.quiet(2, VIP_B, cut);
     stage.holds(1, VIP, true);

@@ -31,7 +31,7 @@ fn master(stage: &mut Stage) -> Conf {
     conf
 }
 
-/// Shows that the voice is heard at all, so that the other scenarios can fail.
+/// Shows that crafted adverts are received at all, so that the other scenarios can fail.
 fn right(stage: &mut Stage) {
     let conf = master(stage);
     let called = stage.calls(&call());
@@ -53,8 +53,8 @@ fn wrong(stage: &mut Stage, spoil: impl Fn(&mut Call)) {
     assert!(stage.lab.daemon(1).running());
 }
 
-/// Keepalived restarts its advertisement timer on every packet for its virtual router, rejected
-/// ones included, and falls silent; ours goes on as if nothing had come.
+/// Keepalived restarts its advertisement timer on every packet for its virtual router, even a rejected one, and so
+/// stops sending. Standfast ignores rejected packets.
 fn not_silenced(stage: &mut Stage) {
     let conf = master(stage);
     let mut call = call();
@@ -74,7 +74,7 @@ fn not_silenced(stage: &mut Stage) {
     stage.quiet(1, VIP, since);
 }
 
-/// Priority 0 from somebody else: a master says at once that it is there, RFC 9568 section 6.4.3.
+/// A master that receives priority 0 from another node sends an advert at once (RFC 9568, section 6.4.3).
 fn farewell(stage: &mut Stage) {
     let conf = master(stage);
     let mut call = call();

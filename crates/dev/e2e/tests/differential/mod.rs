@@ -31,11 +31,11 @@ use lab::subject::Subject;
 
 use self::stage::Stage;
 
-/// A scenario: what it needs, and its play.
+/// A test and the lab that it needs.
 pub(crate) struct Scenario {
     name: &'static str,
     plan: Plan,
-    /// With Keepalived's defects some scenarios make sense for some pairs only.
+    /// Selects the pairs of programs to test. Keepalived's defects rule out some pairs.
     pairs: fn(&Subject, &Subject) -> bool,
     play: fn(&mut Stage),
     /// n1 runs scripts.
@@ -67,13 +67,13 @@ impl Scenario {
         self
     }
 
-    /// Only with ours on both sides: Keepalived 2.2.7 has nothing to compare with.
+    /// Runs only with Standfast on both nodes, because Keepalived 2.2.7 lacks the feature.
     pub(crate) const fn standfast_only(mut self) -> Self {
         self.pairs = |first, second| first.is_standfast() && second.is_standfast();
         self
     }
 
-    /// Only with ours on n1 and Keepalived on n2.
+    /// Runs only with Standfast on n1 and Keepalived on n2.
     pub(crate) const fn beside_keepalived(mut self) -> Self {
         self.pairs = |first, second| first.is_standfast() && !second.is_standfast();
         self

@@ -26,7 +26,7 @@ fn password(word: &str) -> Conf {
     Conf::v2().with(format!("authentication {{\n auth_type PASS\n auth_pass {word}\n }}"))
 }
 
-/// Both become MASTER.
+/// Starts both nodes with mismatched configurations, so that both become MASTER.
 fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     let started = stage.start(1, &ours.clone().priority(150));
     stage.gets(1, VIP, started, ours.down());
@@ -34,7 +34,7 @@ fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     stage.gets(2, VIP, started, theirs.down() * 2);
 }
 
-/// Waits until the first machine gives this answer.
+/// Waits until `standfast status --check` on the first machine prints `wanted`.
 #[track_caller]
 fn says(stage: &Stage, wanted: &str) {
     let check = ["/run/lab/standfast", "status", "--check"];
@@ -49,7 +49,7 @@ fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     assert!(stage.lab.daemon(1).wait_line(&found, s(0.0), s(20.0)).is_some(), "not `{found}`");
     says(stage, CRITICAL);
 
-    // No advert tells the next process.
+    // A restarted role must detect the other master without any advert.
     let role = stage.lab.daemon(1).roles()[0];
     kill(Pid::from_raw(role), Signal::SIGKILL).expect("kill");
     says(stage, CRITICAL);
@@ -59,7 +59,7 @@ fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     says(stage, "OK: ");
 }
 
-/// The answer would turn the switch to the other node.
+/// No ARP probe is sent with a VMAC, because the reply would move the switch's entry to the other node.
 fn virtual_mac(stage: &mut Stage) {
     let conf = |word| password(word).with("use_vmac");
     split(stage, &conf("ours"), &conf("theirs"));

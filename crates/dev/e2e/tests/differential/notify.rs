@@ -70,7 +70,7 @@ fn each_state(stage: &mut Stage) {
     told(stage, 1, s(1.0), &[&five[..], &["stop arg"]].concat());
 }
 
-/// These are the first lines of the FIFO.
+/// Asserts that the FIFO starts with these lines.
 #[track_caller]
 fn expect_lines(fifo: &Fifo, limit: Duration, expected: &[&str]) {
     assert_eq!(first_lines(fifo, limit, expected.len()), expected, "lines of the FIFO");
@@ -114,7 +114,7 @@ fn group_lines(stage: &mut Stage) {
     let started = stage.start_text(1, &format!("{a}{b}"));
     stage.gets(1, VIP, started, a.down());
     let lines = ["GROUP \"G\" BACKUP 0", "INSTANCE \"A\" BACKUP 150", "INSTANCE \"B\" BACKUP 150"];
-    // Which member goes first is chance: both timers end at the same moment.
+    // The members' order is random, because both timers expire at the same moment.
     let first = |member: &str| {
         let other = if member == "A" { "B" } else { "A" };
         [

@@ -66,7 +66,7 @@ fn shape(value: &Value, path: &str, into: &mut Vec<String>) {
     }
 }
 
-/// What Keepalived 2.2.7 has must be there; 2.4 has more, and so have we.
+/// Asserts that `ours` contains all of `theirs`. Keepalived 2.4 and Standfast have more entries than 2.2.7.
 fn contains(ours: &[String], theirs: &[String], what: &str) {
     let missing: Vec<_> = theirs.iter().filter(|it| !ours.contains(it)).collect();
     assert!(missing.is_empty(), "{what} lacks {missing:#?}");
@@ -83,7 +83,7 @@ fn json(stage: &mut Stage) {
     compare(stage, &one, &two);
 }
 
-/// Each has what the other has; ours may have more, because Keepalived 2.4 has.
+/// Both nodes must have the same entries, except that Standfast may have more, as Keepalived 2.4 does.
 fn compare(stage: &Stage, one: &[String], two: &[String]) {
     if !stage.second.is_standfast() || stage.first.is_standfast() {
         contains(one, two, "n1");
@@ -114,7 +114,7 @@ fn counting(stage: &mut Stage) {
     assert!(sent >= 5 && sent <= captured + 2, "{sent} sent, {captured} captured");
     let heard = two["stats"]["advert_rcvd"].as_u64().expect("a number");
     assert!(heard >= 4, "{heard} heard");
-    // A farewell is counted by who hears it.
+    // The receiver counts the priority 0 advert.
     stage.stop(1);
     stage.gets(2, VIP, started, low.down());
     std::fs::remove_file(stage.lab.node(2).outside("/tmp/keepalived.json")).expect("remove");
@@ -123,7 +123,7 @@ fn counting(stage: &mut Stage) {
     assert_eq!(two["data"]["state"], 2);
 }
 
-/// The lines of a text with every number and address made neutral.
+/// The labels of a text's lines, without their values.
 fn labels(text: &str) -> Vec<String> {
     text.lines()
         .map(|line| line.split([':', '=']).next().unwrap_or(line).trim_end().to_owned())
@@ -202,7 +202,7 @@ fn second_daemon(stage: &mut Stage) {
     let started = stage.start(1, &conf);
     stage.gets(1, VIP, started, conf.down());
     let program = format!("/run/lab/{}", stage.first);
-    // It says that one is running already, and leaves that one alone.
+    // The second daemon reports that one is already running, and does not disturb it.
     let line = format!("exec -a keepalived {program} -n -l -f /run/keepalived.conf 2>&1");
     let output =
         stage.lab.node(1).feed(&["bash", "-c", &format!("({line}) || true")], "").expect("bash");

@@ -45,14 +45,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 
 const MANY: [&str; 4] = ["198.51.100.100", "198.51.100.101", "198.51.100.110/24", "198.51.100.7"];
 
-/// Cuts the machines off, starts both, waits until both have `vip`.
+/// Isolates the machines, starts both, and waits until both have their last virtual address.
 fn both(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     stage.lab.mute(1, 0).expect("cut off");
     for node in [1, 2] {
         // An additional address for `mcast_src_ip`.
         let address = format!("ip addr add 198.51.100.{node}0/24 dev eth0");
         stage.lab.node(node).command(&address).expect("ip");
-        // Unicast peers that nobody can find while they are cut off.
+        // Static neighbour entries, because isolated machines cannot resolve their unicast peers.
         for peer in [1, 2, 3] {
             let known = format!(
                 "ip neigh replace 198.51.100.{peer} lladdr 02:00:00:00:00:0{peer} dev eth0"
@@ -74,7 +74,7 @@ fn host(line: &str) -> &str {
     line.split(['/', ' ']).next().unwrap_or(line)
 }
 
-/// What of an advertisement must be equal, with the machine's own addresses made neutral.
+/// The fields of an advertisement that must be equal on both machines, without their own addresses.
 #[derive(Debug, PartialEq, Eq)]
 struct Image {
     mac_to: [u8; 6],
@@ -128,7 +128,7 @@ fn adverts(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     let expected: Vec<IpAddr> = conf(1).vips.iter().map(|vip| ip(host(vip))).collect();
     let sent = stage.lab.adverts(1, Duration::ZERO);
     assert_eq!(sent[0].1.addresses, expected);
-    // The sequence numbers of an authentication header count.
+    // The sequence numbers of the authentication header increase by one.
     let numbers: Vec<u32> =
         sent.iter().filter_map(|(_, it)| it.ah.as_ref()).map(|ah| ah.sequence).collect();
     assert!(numbers.windows(2).all(|pair| pair[1] == pair[0] + 1), "{numbers:?}");
@@ -251,7 +251,7 @@ fn refresh(stage: &mut Stage) {
     }
 }
 
-/// The farewell is an advertisement with priority 0 and nothing else changed.
+/// The last advertisement at a stop differs only in its priority of 0.
 fn farewell(stage: &mut Stage) {
     both(stage, |_| Conf::v3());
     for node in [1, 2] {
@@ -264,7 +264,7 @@ fn farewell(stage: &mut Stage) {
         (ordinary.pdu[2], bye.pdu[2]) = (0, 0);
         assert_eq!(ordinary, bye);
         let after = sent.iter().filter(|(at, it)| *at > stopping && it.priority != 0).count();
-        // One may have been due in the moment of the signal.
+        // One may have been due at the moment of the signal.
         let delayed = e2e::stalled().div_duration_f64(s(0.2)) as usize;
         assert!(after <= 2 + delayed, "{after} advertisements after the signal");
     }

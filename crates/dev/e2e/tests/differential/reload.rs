@@ -33,7 +33,7 @@ fn pair(stage: &mut Stage) -> (Conf, Conf) {
     (high, low)
 }
 
-/// Writes the file and sends SIGHUP; returns when.
+/// Writes the file and sends SIGHUP. Returns the time.
 fn reload(stage: &Stage, node: usize, text: &str) -> Duration {
     stage.lab.write(node, "/run/keepalived.conf", text).expect("write");
     let at = stage.lab.now();
@@ -54,7 +54,7 @@ fn nothing(stage: &mut Stage) {
     stage.quiet(1, VIP, reloaded);
     stage.quiet(2, VIP, reloaded);
     no_farewell(stage, 1, reloaded);
-    // The rhythm goes on: at least one advertisement per interval, no pause.
+    // Adverts continue without a pause.
     let sent = stage.lab.adverts(1, reloaded);
     let pause = sent.windows(2).map(|pair| pair[1].0 - pair[0].0).max().expect("several");
     assert!(pause < high.interval() * 2 + s(0.2) + e2e::stalled(), "a pause of {pause:?}");
@@ -74,7 +74,7 @@ fn added(stage: &mut Stage) {
     no_farewell(stage, 1, reloaded);
 }
 
-/// Announcements that wait for their turn would draw clients from the machine that has the address now.
+/// Queued announcements would draw clients away from the machine that has the address now.
 fn unannounced(stage: &mut Stage) {
     const OLD: &str = "198.51.100.101";
     let conf = Conf::v3()
@@ -176,7 +176,7 @@ fn unknown_keyword(stage: &mut Stage) {
     no_farewell(stage, 1, reloaded);
 }
 
-/// A file that cannot be run: ours keeps the running configuration. Keepalived 2.2.7 ends.
+/// With an unusable file, Standfast keeps the running configuration and Keepalived 2.2.7 exits.
 fn broken(stage: &mut Stage) {
     let conf = Conf::v3().priority(150);
     let started = stage.start(1, &conf);
@@ -193,7 +193,7 @@ fn broken(stage: &mut Stage) {
     }
 }
 
-/// No file at all: ours keeps the running configuration. Keepalived removes the address.
+/// Without a file, Standfast keeps the running configuration and Keepalived removes the address.
 fn missing(stage: &mut Stage) {
     let conf = Conf::v3().priority(150);
     let started = stage.start(1, &conf);

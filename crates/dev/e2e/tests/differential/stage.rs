@@ -13,19 +13,19 @@ use lab::{Lab, LabError, Plan};
 use crate::differential::conf::Conf;
 use crate::differential::differences::{Difference, shows};
 
-/// How much later than the protocol says something may happen, on a loaded machine.
+/// How much later than specified an event may happen on a loaded machine.
 pub(crate) const SLACK: Duration = Duration::from_millis(1500);
 
 /// Both programs log this when they have started.
 const READY: &str = "Startup complete";
 
-/// How long that may take on a loaded machine.
+/// How long the startup may take on a loaded machine.
 const STARTUP: Duration = Duration::from_secs(20);
 
-/// How much earlier: our reading of clocks, and the protocol's rounding.
+/// How much earlier than specified an event may appear, because of clock readings and the protocol's rounding.
 const EARLY: Duration = Duration::from_millis(40);
 
-/// A laboratory and who plays in it: `first` on n1 (and n3), `second` on n2.
+/// A lab and its programs: `first` on n1 (and n3), `second` on n2.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
     pub(crate) first: Subject,
@@ -33,25 +33,25 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// One stage is built at a time. That spreads the starts of the daemons, which take most of the
-    /// processor time, and slows them down on a busy machine.
+    /// Builds one stage at a time. This staggers the daemons' starts, which use most of the CPU time, and slows them
+    /// down on a busy machine.
     pub(crate) fn build(plan: Plan, first: &Subject, second: &Subject) -> Result<Self, LabError> {
         static BUILDING: Mutex<()> = Mutex::new(());
         let _turn = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(Self { lab: Lab::build(plan)?, first: first.clone(), second: second.clone() })
     }
 
-    /// The program that plays this machine.
+    /// The program of this machine.
     pub(crate) fn subject(&self, node: usize) -> Subject {
         if node == 2 { self.second.clone() } else { self.first.clone() }
     }
 
-    /// Whether `fast_takeover on` works: both programs must know that.
+    /// Whether `fast_takeover on` has an effect, which requires both programs to support it.
     pub(crate) fn watches(&self) -> bool {
         [&self.first, &self.second].iter().all(|it| shows(it, Difference::WatchesByBfd))
     }
 
-    /// Starts the machine's program and waits until it is ready; returns when it was started.
+    /// Starts the machine's program and waits until it is ready. Returns the start time.
     #[track_caller]
     pub(crate) fn start(&mut self, node: usize, conf: &Conf) -> Duration {
         self.start_text(node, &conf.to_string())
@@ -66,8 +66,7 @@ impl Stage {
         started
     }
 
-    /// As [`took`], from the start of the machine's program until `at`. The time that it needed to become
-    /// ready is no part of the protocol.
+    /// As [`took`], from the start of the machine's program until `at`. The program's startup time is tolerated.
     #[track_caller]
     pub(crate) fn took_since_start(&self, node: usize, at: Duration, ideal: Duration) {
         let started = self.lab.daemon(node).started();
@@ -75,13 +74,13 @@ impl Stage {
         took_within(at - started, ideal, SLACK + startup);
     }
 
-    /// The machine's program has started and listens.
+    /// Waits until the machine's program has entered BACKUP.
     #[track_caller]
     pub(crate) fn ready(&self, node: usize, since: Duration) {
         self.log(node, "Entering BACKUP STATE", since, Duration::from_secs(2));
     }
 
-    /// Ends the machine's program the planned way; returns when the signal was sent.
+    /// Stops the machine's program gracefully. Returns the time of the signal.
     #[track_caller]
     pub(crate) fn stop(&self, node: usize) -> Duration {
         let at = self.lab.now();
@@ -91,7 +90,7 @@ impl Stage {
         at
     }
 
-    /// The address appears on the machine after `since`, within `limit` and the slack.
+    /// Waits until the address is added to the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
     pub(crate) fn gets(
         &self,
@@ -106,7 +105,7 @@ impl Stage {
             .unwrap_or_else(|| panic!("n{node} did not get {address} within {limit:?} + slack"))
     }
 
-    /// The address vanishes from the machine after `since`, within `limit` and the slack.
+    /// Waits until the address is removed from the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
     pub(crate) fn loses(
         &self,
@@ -121,7 +120,7 @@ impl Stage {
             .unwrap_or_else(|| panic!("n{node} did not lose {address} within {limit:?} + slack"))
     }
 
-    /// The machine has the address now, or has not. The kernel is asked: the laboratory's journal may lag.
+    /// Asserts whether the machine has the address now. This queries the kernel, because the lab's journal may lag.
     #[track_caller]
     pub(crate) fn holds(&self, node: usize, address: &str, expected: bool) {
         let shown = self.lab.node(node).command(&format!("ip -o address show to {address}"));
@@ -129,7 +128,7 @@ impl Stage {
         assert_eq!(holds, expected, "whether n{node} holds {address}");
     }
 
-    /// The address was never added to the machine, or removed from it, since `since`.
+    /// Asserts that the address was neither added to nor removed from the machine since `since`.
     #[track_caller]
     pub(crate) fn quiet(&self, node: usize, address: &str, since: Duration) {
         let (name, address) = (self.lab.node(node).name().to_owned(), ip(address));
@@ -142,7 +141,7 @@ impl Stage {
         assert!(change.is_none(), "{address} moved on n{node}: {change:?}");
     }
 
-    /// An advertisement of the machine that `wanted` accepts, sent after `since`.
+    /// Waits for an advertisement from the machine that `wanted` accepts, sent after `since`.
     #[track_caller]
     pub(crate) fn advert(
         &self,
@@ -157,7 +156,7 @@ impl Stage {
             .unwrap_or_else(|| panic!("no advertisement of n{node} with {what} within {limit:?}"))
     }
 
-    /// When the machine sent its last advertisement that was not a farewell before `before`.
+    /// The time of the machine's last advertisement with a non-zero priority before `before`.
     #[track_caller]
     pub(crate) fn last_advert(&self, node: usize, before: Duration) -> Duration {
         let all = self.lab.adverts(node, Duration::ZERO);
@@ -165,8 +164,8 @@ impl Stage {
         last.unwrap_or_else(|| panic!("n{node} never advertised")).0
     }
 
-    /// Lets `cycles` advertisements of the machine pass, so that what should not happen had its
-    /// chance to happen; bounded by three times their interval.
+    /// Waits until the machine has sent `cycles` advertisements, so that an unwanted event has time to happen. The
+    /// timeout is three times their expected duration.
     #[track_caller]
     pub(crate) fn pass(&self, node: usize, cycles: usize, interval: Duration) {
         let since = self.lab.now();
@@ -183,7 +182,7 @@ impl Stage {
         assert!(seen.is_some(), "n{node} sent no {cycles} advertisements within {limit:?}");
     }
 
-    /// Lets one advertisement of anybody pass, as a clock.
+    /// Waits for one advertisement from any machine.
     #[track_caller]
     pub(crate) fn pass_any(&self, interval: Duration) {
         let since = self.lab.now();
@@ -202,7 +201,7 @@ impl Stage {
         eventually("the carrier is lost", SLACK, || contains(link(), "NO-CARRIER"));
     }
 
-    /// The client's machine sends an advertisement; returns when.
+    /// Sends an advertisement from the client's machine. Returns the time.
     #[track_caller]
     pub(crate) fn calls(&self, call: &Call) -> Duration {
         let at = self.lab.now();
@@ -211,7 +210,7 @@ impl Stage {
         at
     }
 
-    /// A line that contains `text` in the machine's log.
+    /// Waits for a line that contains `text` in the machine's log.
     #[track_caller]
     pub(crate) fn log(
         &self,
@@ -240,7 +239,7 @@ impl Stage {
     }
 }
 
-/// `actual` is `ideal`, a little early, or late by the slack and by the stalls of the machine.
+/// Asserts that `actual` is `ideal`, or slightly less, or more by at most the slack and the machine's stalls.
 #[track_caller]
 pub(crate) fn took(actual: Duration, ideal: Duration) {
     took_within(actual, ideal, SLACK);
@@ -255,13 +254,12 @@ fn took_within(actual: Duration, ideal: Duration, slack: Duration) {
     );
 }
 
-/// An address from its text.
 #[track_caller]
 pub(crate) fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// Seconds.
+/// A duration in seconds.
 pub(crate) fn s(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
 }

@@ -62,7 +62,7 @@ fn mend_it(stage: &Stage) -> Duration {
     at
 }
 
-/// An interface goes that only a static rule names.
+/// Removes an interface that only a static rule refers to.
 fn unfit(stage: &mut Stage) {
     let high =
         Conf::v3().priority(150).after("static_rules {\n iif side table 5 priority 500\n}\n");
@@ -95,7 +95,7 @@ fn script_fault(stage: &mut Stage) {
     stage.loses(2, VIP, mended, s(1.0) + high.down());
 }
 
-/// `base` with the script good, `bad` with the script failing, in the advertisements.
+/// The advertised priority is `good` while the script succeeds, and `bad` while it fails.
 fn script_weight(stage: &mut Stage, weight: i32, good: u8, bad: u8) {
     let base = if weight > 0 { bad } else { good };
     let high = Conf::v3()
@@ -110,15 +110,15 @@ fn script_weight(stage: &mut Stage, weight: i32, good: u8, bad: u8) {
     stage.log(1, &format!("Changing effective priority from {good} to {bad}"), broken, s(0.0));
     let (_, advert) = stage.advert(2, broken, s(0.0), "its own priority", |_| true);
     assert_eq!(advert.priority, 120);
-    // No farewell: it did not stop, it was outbid.
+    // No priority 0 advert: the node was preempted, and did not stop.
     assert!(stage.lab.adverts(1, broken).iter().all(|(_, it)| it.priority != 0));
     let mended = mend_it(stage);
     stage.gets(1, VIP, mended, s(1.0) + high.down());
     stage.log(1, &format!("Changing effective priority from {bad} to {good}"), mended, s(0.0));
 }
 
-/// `reverse` turns the sign: a negative weight is added while the script fails, a positive one
-/// is subtracted while it succeeds.
+/// `reverse` inverts the sign: a negative weight is added while the script fails, and a positive one is subtracted
+/// while it succeeds.
 fn script_reverse(stage: &mut Stage, base: u8, weight: i32) {
     let high = Conf::v3()
         .priority(base)
@@ -162,7 +162,7 @@ fn script_timeout(stage: &mut Stage) {
     stage.gets(2, VIP, broken, s(3.0));
 }
 
-/// Its driver is asked for the link each second.
+/// The driver is polled for the link state every second.
 fn polled_interface(stage: &mut Stage) {
     let period = s(1.0);
     let high = Conf::v3()
@@ -173,7 +173,7 @@ fn polled_interface(stage: &mut Stage) {
     let pulled = stage.lab.pull(1, 1).expect("pull");
     stage.loses(1, VIP, pulled, period);
     stage.gets(2, VIP, pulled, period + low.skew());
-    // Meanwhile the driver says it too.
+    // Allow time for the driver to report the change too.
     stage.pass(2, 8, low.interval());
     let plugged = stage.lab.plug(1, 1).expect("plug");
     stage.gets(1, VIP, plugged, period + high.down());

@@ -1,4 +1,4 @@
-//! Where connections cannot be kept, both of their sides are closed: no client and no server waits in vain.
+//! If connections cannot be kept, both of their sides are closed, so that no client or server waits forever.
 
 use std::time::Duration;
 

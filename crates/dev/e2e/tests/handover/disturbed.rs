@@ -1,4 +1,4 @@
-//! Drains with restarts of the daemons, and in networks that get in the way.
+//! Drains with daemon restarts, and with firewalls and switches that interfere.
 
 use e2e::Outcome;
 
@@ -97,7 +97,7 @@ pub(crate) fn strong_host_firewall() -> Outcome {
     site.expect_closed(old)
 }
 
-/// The rules leave with the instance, so responses could lose their route.
+/// The rules are removed when the instance leaves MASTER, so responses could lose their route.
 pub(crate) fn virtual_rules() -> Outcome {
     let instance = "virtual_rules {\n to 203.0.113.0/24 table 100 priority 100\n }";
     let site = Site::start(Setup { instance, ..Setup::PAIR })?;

@@ -120,7 +120,7 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
     Ok(())
 }
 
-/// An advert from the virtual MAC draws the clients. A SYN that comes before the address would be lost.
+/// An advert from the virtual MAC redirects the clients. A SYN that arrives before the address is added would be lost.
 pub(crate) fn vmac_has_its_address_first() -> Outcome {
     let site = Site::start(Setup::VMAC)?;
     // `fib` can only look up an address of the packet, so the advert has the virtual IP as its destination meanwhile.

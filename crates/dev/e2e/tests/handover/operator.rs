@@ -43,7 +43,7 @@ pub(crate) fn views() -> Outcome {
         assert!(text.contains(part), "`{part}` is not in {path} of lb{number}:\n{text}");
     }
 
-    // A drain is no fault.
+    // A drain is not a fault.
     for number in [1, 2] {
         site.run(number, "status --check")?.is(0, &["OK"]);
         let doctor = site.run(number, "doctor")?;

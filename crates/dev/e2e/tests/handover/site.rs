@@ -216,7 +216,7 @@ impl Site {
         })
     }
 
-    /// Checks that clients that continue to send get a reset, and not silence.
+    /// Checks that clients that continue to send get a reset instead of a timeout.
     pub(crate) fn expect_reset(&self, connections: Vec<Connection>) -> Outcome {
         connections.into_iter().try_for_each(|mut connection| {
             let is_end = |response: &Response| !matches!(response, Response::Node(_));

@@ -4,10 +4,10 @@ use e2e::Test;
 
 use crate::http2::subject::is_other;
 
-/// A function that panics if the proxy misbehaves. `case!(function)` makes one.
+/// A test function that panics if the proxy misbehaves. `case!(function)` creates one.
 #[derive(Clone, Copy)]
 pub(crate) struct Case {
-    /// With the names of the crate and the group in front.
+    /// The function's path, including the crate and the group.
     path: &'static str,
     play: fn(),
     standfast_only: bool,
@@ -30,12 +30,12 @@ impl Case {
         Self { needs_root: true, ..self }
     }
 
-    /// It keeps the processors busy.
+    /// The test loads the CPUs.
     pub(crate) const fn exclusive(self) -> Self {
         Self { is_exclusive: true, ..self }
     }
 
-    /// The test, in a network of its own.
+    /// Converts the case to a test that runs in its own network namespace.
     pub(crate) fn test(self) -> Test {
         let name = self.path.trim_start_matches("product::http2::");
         let test = Test::new(name, move || e2e::private_network().map(|()| (self.play)()))

@@ -47,7 +47,7 @@ backend be
 
 pub(crate) const LARGE: usize = 1 << 20;
 
-/// Answers everything with a megabyte.
+/// Starts a server that responds to every request with one megabyte.
 pub(crate) fn origin() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
@@ -74,7 +74,7 @@ fn get(id: u32, path: &str) -> Vec<u8> {
     headers(id, WHOLE, &fields)
 }
 
-/// How long an answer takes that somebody else wants.
+/// Measures the response time for a new client.
 fn wait_for_answer(port: u16) -> Duration {
     let began = Instant::now();
     let mut peer = Peer::client(port, &frame(SETTINGS, 0, 0, b""));
@@ -84,7 +84,7 @@ fn wait_for_answer(port: u16) -> Duration {
     began.elapsed()
 }
 
-/// Sends parts until the proxy has had enough, for a second at most. Nothing is read.
+/// Sends frames without reading until the proxy stops accepting them, for at most a second.
 fn flood(port: u16, mut part: impl FnMut(u32) -> Vec<u8>) {
     let mut peer = Peer::client(port, &frame(SETTINGS, 0, 0, b""));
     peer.stream.set_write_timeout(Some(Duration::from_millis(200))).expect("a socket");
@@ -131,7 +131,7 @@ fn floods_harm_nobody_else() {
         (
             "heads that unfold",
             Box::new(|turn| {
-                // One long field that is remembered, and then many times its number.
+                // Add one long header to the dynamic table, then reference it many times.
                 let long = [&[0x40, 1, b'x', 127, 0x81, 0x1e][..], &[b'a'; 3968]].concat();
                 let many = [&block(&[(":method", "GET")])[..], &long, &[0xbe; 12_000]].concat();
                 frame(HEADERS, WHOLE, turn * 2 + 1, many)
@@ -172,7 +172,7 @@ fn floods_harm_nobody_else() {
     assert!(idle < Duration::from_millis(200), "{idle:?} of work for nobody");
 }
 
-/// As calls of gRPC do that run into their deadlines.
+/// gRPC calls do this when they exceed their deadlines.
 fn who_gives_up_what_he_has_waited_for_may_stay() {
     let waits = "  http-request wait-for-body time 10s if METH_POST\n  default_backend";
     let config = CONFIG.replace("SERVER", "1").replace("  default_backend", waits);
@@ -219,7 +219,7 @@ fn who_reads_nothing_costs_little() {
         peer.say((0..100).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
         silent.push(peer);
     }
-    // Until all that can be taken of the answers was taken.
+    // Wait until the proxy has buffered as much of the responses as it will.
     let mut last = (subject.memory(), Instant::now());
     let began = Instant::now();
     while last.1.elapsed() < Duration::from_millis(1500)
@@ -237,7 +237,7 @@ fn who_reads_nothing_costs_little() {
     assert!(wait_for_answer(subject.port) < Duration::from_secs(2) + e2e::stalled());
 }
 
-/// What rules have seen of a body stays in memory as long as its request waits, and the client may send so much more.
+/// The part of a body that rules have read stays in memory while its request waits, and frees the client's window.
 fn rules_take_little_of_the_uploads_of_a_crowded_connection() {
     let config = "
 defaults
@@ -292,7 +292,7 @@ fn abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue() {
     let deadline = Instant::now() + Duration::from_secs(10);
     let heard = peer.until(deadline, |frame| frame.stream != 0).expect("an answer");
     assert_eq!((heard.kind, heard.stream), (HEADERS, 3), "the upload got more window");
-    // That its client has gone is noticed all the same.
+    // The proxy still notices that the client has closed.
     peer.finish();
     assert!(peer.until(deadline, |_| false).is_none() && Instant::now() < deadline, "it waits on");
 }
@@ -335,7 +335,7 @@ fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
     peer.say(get(1, "/large"));
-    // The client pauses for longer than an idle connection stays and lingers.
+    // The client pauses for longer than the keep-alive timeout plus the lingering time.
     thread::sleep(Duration::from_millis(1400));
     peer.say(number(WINDOW_UPDATE, 0, 1));
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -370,7 +370,7 @@ fn only_the_silent_stream_ends(name: &str, rule: &str) {
     for id in (1..41).step_by(2) {
         peer.say([get(id, "/large"), number(WINDOW_UPDATE, id, 1 << 30)].concat());
     }
-    // A slow client: a round takes four seconds. Later it asks for something of which it takes nothing.
+    // A slow client: one round over all streams takes four seconds. It then opens a stream that it never reads.
     let reset = (0..50).find_map(|turn| {
         if turn == 1 {
             peer.say(get(41, "/large"));

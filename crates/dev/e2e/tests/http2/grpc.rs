@@ -33,7 +33,7 @@ listen fe
   server s 127.0.0.1:SERVER proto h2
 ";
 
-/// A call: its client and its server, who speak frame by frame.
+/// A gRPC call between a client and a server that are scripted frame by frame.
 struct Call {
     _subject: Subject,
     client: Peer,
@@ -80,7 +80,7 @@ impl Call {
         self.request.stream
     }
 
-    /// The server begins its answer.
+    /// Sends the response headers and checks that they arrive.
     fn accept(&mut self) {
         let fields = [(":status", "200"), ("content-type", "application/grpc")];
         self.server.say(headers(self.id(), END_HEADERS, &fields));
@@ -89,21 +89,21 @@ impl Call {
         assert_eq!(head.flags & END_STREAM, 0);
     }
 
-    /// A message of the client arrives before anything else is said.
+    /// Sends a message from the client and checks that it arrives at once.
     #[track_caller]
     fn asks(&mut self, message: &[u8], flags: u8) {
         self.client.say(frame(DATA, flags, 1, message));
         arrives(&mut self.server, message, flags);
     }
 
-    /// Likewise one of the server.
+    /// Sends a message from the server and checks that it arrives at once.
     #[track_caller]
     fn answers(&mut self, message: &[u8]) {
         self.server.say(frame(DATA, 0, self.id(), message));
         arrives(&mut self.client, message, 0);
     }
 
-    /// The status arrives, and with it the end.
+    /// Sends the status in trailers and checks that it ends the client's stream.
     #[track_caller]
     fn ends(&mut self, status: &str) {
         let fields = [("grpc-status", status), ("grpc-message", "so it is")];
@@ -162,14 +162,14 @@ fn grpc_a_status_before_the_end_of_the_questions() {
     call.accept();
     call.asks(b"more will come", 0);
     call.ends("8");
-    // It must not go on for ever.
+    // The client's stream must be ended too.
     call.server.say(number(RST_STREAM, call.id(), 0));
     let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
     assert!(matches!(reset.number(0), 0 | 8), "{reset:?}");
 }
 
 fn grpc_a_status_ends_the_call_without_a_reset() {
-    // HAProxy 2.6 keeps the stream, and its place, until a time-out.
+    // HAProxy 2.6 keeps the stream, and its slot, until a timeout.
     let mut call = Call::begin("early-unsaid");
     call.accept();
     call.asks(b"the rest never comes", 0);
@@ -187,7 +187,7 @@ fn grpc_who_gives_up_is_heard() {
             call.accept();
             call.answers(b"the first of many");
         }
-        // The server has nothing to say for now.
+        // The server is idle when the client cancels.
         call.client.say(number(RST_STREAM, 1, 8));
         let reset = call.server.until(deadline(), |frame| frame.kind == RST_STREAM);
         assert_eq!(reset.expect("a reset").number(0), 8, "begun: {begun}");
@@ -203,7 +203,7 @@ fn grpc_a_server_that_gives_up_is_heard() {
             true => drop(call.server),
             false => call.server.say(number(RST_STREAM, call.request.stream, 2)),
         }
-        // Clients call again after INTERNAL_ERROR and after an end without a status, but not after CANCEL.
+        // Clients retry after INTERNAL_ERROR and after an end without a status, but not after CANCEL.
         let is_end =
             |it: &Frame| it.stream == 1 && (it.kind == RST_STREAM || it.flags & END_STREAM != 0);
         let end = call.client.until(deadline(), is_end).expect("an end");

@@ -52,7 +52,7 @@ backend be
   server s 127.0.0.1:SERVER proto h2
 ";
 
-/// Nobody listens there.
+/// A port without a listener.
 const NOWHERE: u16 = 1;
 
 fn start(name: &str, server: u16) -> Subject {
@@ -85,7 +85,7 @@ fn start_under(name: &str, config: &str, server: u16, limits: &str) -> Subject {
     subject
 }
 
-/// Whoever it is.
+/// A verifier that accepts any certificate.
 #[derive(Debug)]
 struct Anybody;
 
@@ -152,7 +152,7 @@ fn run<T>(what: impl Future<Output = T>) -> T {
 
 // ---- rules ------------------------------------------------------------------------------------------
 
-/// Names of the reasons from 0x100 on, and of those from 0x200 on.
+/// The names of the error codes from 0x100 (HTTP/3) and from 0x200 (QPACK).
 const REASONS: [&[&str]; 2] = [
     &[
         "NO_ERROR",
@@ -180,14 +180,14 @@ fn reason(code: VarInt) -> String {
     known.map_or_else(|| format!("{code:#x}"), |name| (*name).to_owned())
 }
 
-/// What a client says on a stream of its own.
+/// A step of the client.
 #[derive(Clone, Debug)]
 enum Said {
-    /// A request, which may go on.
+    /// Sends these bytes on a new request stream, and finishes it if the flag is set.
     Asks(Vec<u8>, bool),
-    /// Something about the connection.
+    /// Sends these bytes on a new unidirectional stream.
     Tells(Vec<u8>),
-    /// It wants no more of the proxy's control stream.
+    /// Sends STOP_SENDING for the proxy's control stream.
     Stops,
 }
 
@@ -211,7 +211,7 @@ fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     [&[kind][..], &length.to_be_bytes(), payload].concat()
 }
 
-/// Fields in their plainest form.
+/// A HEADERS frame with literal names and values.
 fn fields(fields: &[Field<'_>]) -> Vec<u8> {
     let text = |bits: u32, flags: u8, text: &str| {
         let most = (1 << bits) - 1;
@@ -227,12 +227,12 @@ fn fields(fields: &[Field<'_>]) -> Vec<u8> {
 
 const GET: [Field<'_>; 4] =
     [(":method", "GET"), (":scheme", "https"), (":path", "/"), (":authority", "a.example")];
-/// Answered when its body is complete.
+/// The proxy responds once the body is complete.
 const POST: [Field<'_>; 4] =
     [(":method", "POST"), (":scheme", "https"), (":path", "/body"), (":authority", "a.example")];
 
-/// Section and name; what the client says; what comes of it: a status or the reason of a reset for each request, then
-/// `alive` or the reason why the connection ended.
+/// Each row has the RFC section and name, the client's steps, and the expected result: a status or reset code for each
+/// request, then `alive` or the connection's error code.
 fn rows() -> Vec<(&'static str, Vec<Said>, &'static str)> {
     let get = |more: &[Field<'_>]| vec![Asks(fields(&[&GET[..], more].concat()), true)];
     let only = |all: &[Field<'_>]| vec![Asks(fields(all), true)];
@@ -344,7 +344,7 @@ fn rows() -> Vec<(&'static str, Vec<Said>, &'static str)> {
     ]
 }
 
-/// The reason why a connection has ended.
+/// The error code with which a connection was closed.
 fn ending(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => reason(close.error_code),
@@ -352,10 +352,10 @@ fn ending(error: &ConnectionError) -> String {
     }
 }
 
-/// The status of an answer, or why there is none.
+/// The status of a response, or the reason why there is none.
 async fn answer(mut stream: quinn::RecvStream) -> Result<String, ConnectionError> {
     match stream.read_to_end(100_000).await {
-        // A head of ours begins with a number for the status, or with its text.
+        // The proxy's header block starts with the status, as a static table index or a literal.
         Ok(answer) => Ok(match answer.get(7..) {
             Some([0xd9, ..]) => "200".to_owned(),
             Some([0xff, 4, ..]) => "400".to_owned(),
@@ -371,7 +371,7 @@ async fn answer(mut stream: quinn::RecvStream) -> Result<String, ConnectionError
 async fn play(endpoint: &Endpoint, port: u16, said: &[Said]) -> String {
     let connection = connect(endpoint, port).await;
     let (mut words, mut kept) = (Vec::new(), Vec::new());
-    // Whoever is alive answers one request more.
+    // A last request shows whether the connection is still alive.
     for said in said.iter().chain([&Asks(fields(&GET), true)]) {
         match said {
             Asks(bytes, ends) => {
@@ -423,7 +423,7 @@ fn over_quic_it_keeps_to_the_rules() {
     judge(&failures, rows.len());
 }
 
-// ---- strangers --------------------------------------------------------------------------------------
+// ---- interoperability -------------------------------------------------------------------------------
 
 type Client = h3::client::SendRequest<h3_quinn::OpenStreams, Bytes>;
 
@@ -489,7 +489,7 @@ async fn ask(mut client: Client, plan: Plan) -> Result<(), String> {
 
 fn what_comes_over_quic_arrives_unchanged() {
     let failures = Failures::default();
-    // This client does not know interim answers.
+    // This client does not support interim responses.
     let plans: Vec<_> =
         (10_000..).map(Plan::new).filter(|plan| plan.interim == 0).take(240).collect();
     run(async {
@@ -519,7 +519,7 @@ fn what_comes_over_quic_arrives_unchanged() {
     judge(&failures, plans.len());
 }
 
-// ---- floods, and the end ----------------------------------------------------------------------------
+// ---- floods and shutdown ----------------------------------------------------------------------------
 
 fn whoever_gives_up_all_he_asks_for_is_sent_away() {
     let subject = start("http3-resets", NOWHERE);
@@ -572,7 +572,7 @@ fn whoever_gives_up_what_he_has_waited_for_may_stay() {
     assert_eq!(ended, None);
 }
 
-/// How many of 50 new clients another process hears that listens at the same port.
+/// How many datagrams of 50 new clients reach another socket that is bound to the same port.
 fn others_hear(port: u16) -> usize {
     let address: SocketAddr = ([127, 0, 0, 1], port).into();
     let other = Socket::new(Domain::IPV4, Type::DGRAM, None).expect("a socket");
@@ -594,21 +594,21 @@ fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
         let connection = connect(&endpoint, subject.port).await;
         let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
         sending.write_all(&fields(&POST)).await.expect("it reads");
-        // The first stream of the server says what it wants to be known, and then that it goes.
+        // The server's control stream carries SETTINGS, and later GOAWAY.
         let mut control = connection.accept_uni().await.expect("a control stream");
         let mut room = [0; 64];
         control.read(&mut room).await.expect("settings");
         subject.stop_softly();
         let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
         assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
-        // The socket for all clients closes when the connection has its own, which may be after the GOAWAY.
+        // The shared socket closes once the connection has its own, which may be after the GOAWAY.
         let is_closed = (0..10).any(|_| others_hear(subject.port) == 50);
         assert!(is_closed, "datagrams for who listens now");
         sending.write_all(&frame(0, b"ab")).await.expect("it still reads");
         sending.finish().expect("the end");
         let answered = answer(hearing).await;
         let ended = timeout(Duration::from_secs(10), connection.closed()).await;
-        // Its last words name the first stream that it has not served.
+        // The last GOAWAY names the first stream that was not served.
         let last = control.read(&mut room).await.ok().flatten().map(|length| &room[..length]);
         assert!(matches!(last, Some([7, .., 1, 4])), "no last GOAWAY: {last:?}");
         (answered, ended.map(|error| ending(&error)))
@@ -642,7 +642,7 @@ fn nobody_is_refused_for_what_others_ask_in_his_name() {
 
 fn only_who_ends_his_handshake_counts_for_the_rates_of_sessions() {
     let config = format!("global\n  stats socket 127.0.0.1:PORT{CONFIG}");
-    // The runtime API has the port of TCP, so that the look whether the proxy runs is no session.
+    // The runtime API gets the TCP port, so that the readiness probe does not count as a session.
     let config = config.replace("  bind 127.0.0.1:PORT ssl crt PEM alpn h2\n", "");
     let subject = start_with("http3-rates", &config, NOWHERE);
     is_served_after_forgeries(&subject);
@@ -654,7 +654,7 @@ fn only_who_ends_his_handshake_counts_for_the_rates_of_sessions() {
 
 fn is_served_after_forgeries(subject: &Subject) {
     run(async {
-        // First datagrams of clients that never hear an answer.
+        // Replay the Initial packets of clients that never receive a response.
         let nobody = UdpSocket::bind("127.0.0.1:0").expect("a port");
         nobody.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket");
         let address = nobody.local_addr().expect("its address");
@@ -670,7 +670,7 @@ fn is_served_after_forgeries(subject: &Subject) {
                 room[..length].to_vec()
             });
             let first = first.await.expect("a datagram");
-            // The number that the client has made up for the connection.
+            // The destination connection ID that the client has chosen.
             if known.insert(first[6..14].to_vec()) {
                 let forged = UdpSocket::bind("127.0.0.1:0").expect("a port");
                 forged.send_to(&first, ("127.0.0.1", subject.port)).expect("it listens");

@@ -5,7 +5,6 @@ use crate::http2::Row;
 use crate::http2::requests::{GET, POST, post};
 use crate::http2::wire::{DATA, END_HEADERS, Field, HEADERS, WHOLE, block, frame, headers};
 
-/// See the module.
 pub(crate) fn rows() -> Vec<Row> {
     let ask = |fields: &[Field<'_>]| headers(1, WHOLE, fields);
     let with = |field| ask(&[&GET[..], &[field]].concat());

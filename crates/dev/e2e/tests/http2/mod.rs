@@ -6,7 +6,7 @@
 //! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 
-/// Parts of bytes, one after the other.
+/// Concatenates byte strings.
 macro_rules! say {
     ($($part:expr),* $(,)?) => { [$(&$part[..]),*].concat() };
 }
@@ -51,15 +51,14 @@ const CASES: &[Case] = &[
     case!(as_a_client_it_keeps_to_the_rules),
 ];
 
-/// A case: its section and name, what is said, what comes of it (see [`story`]), and what comes of it with
-/// HAProxy, if that is something else.
+/// A case: its RFC section and name, the input, the expected result (see [`story`]), and HAProxy's result if it
+/// differs.
 pub(crate) type Row = (&'static str, Vec<u8>, &'static str, &'static str);
 
-/// In the middle of a case: the rest is said when everything before is answered. As a frame its type
-/// exists nowhere.
+/// Splits a case's input: the rest is sent once everything before it has a response. Its frame type does not exist.
 pub(crate) const PAUSE: &[u8] = b"\0\0\x05\xee\0\0\0\0\0pause";
 
-/// HAProxy does not survive this case.
+/// HAProxy crashes on this case.
 pub(crate) const DIES: &str = "dies";
 
 pub(crate) fn main() -> ExitCode {
@@ -93,7 +92,7 @@ fn parts(input: &[u8]) -> Vec<&[u8]> {
     parts
 }
 
-/// What is expected of the program that is tested.
+/// The expected result for the program under test.
 fn expected(row: &Row) -> &'static str {
     if is_other() && !row.3.is_empty() { row.3 } else { row.2 }
 }
@@ -145,7 +144,7 @@ fn who_says_nothing_more_still_gets_its_answer() {
         peer.finish();
         let deadline = Instant::now() + Duration::from_secs(5);
         let head = peer.until(deadline, |frame| frame.kind == HEADERS).expect("an answer");
-        // The connection ends when nothing is asked any more.
+        // The connection closes once no request is pending.
         while let Heard::Frame(_) = peer.hear(deadline) {}
         assert!(Instant::now() < deadline);
         head.field(":status")
@@ -157,7 +156,7 @@ fn who_says_nothing_more_still_gets_its_answer() {
 fn who_waits_may_say_that_it_is_still_there() {
     let config =
         |more: &str| SERVER.replace("timeout client 10s", &format!("timeout client 1s{more}"));
-    // How long a client may stay that asks nothing and says so every now and then, up to 2 s.
+    // Whether a client that sends only PINGs stays connected for 2 s.
     let stays = |name: &str, more: &str| {
         let subject = Subject::start(name, &config(more));
         let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
@@ -189,8 +188,8 @@ listen fe
   server s 127.0.0.1:SERVER proto h2
 ";
 
-/// What a client of HTTP/1 gets: all statuses, and the body with its end. Behind a body that is not whole
-/// stands `…`.
+/// Summarises what an HTTP/1 client receives: all statuses, and the body with its trailers. `…` follows an incomplete
+/// body.
 fn ask(port: u16) -> String {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
         return "nobody".to_owned();
@@ -253,7 +252,7 @@ fn as_a_client_it_keeps_to_the_rules() {
         peer.say(frame(SETTINGS, 0, 0, b""));
         peer.say(frame(SETTINGS, ACK, 0, b""));
         peer.until(deadline, |frame| frame.kind == HEADERS).expect("a request");
-        // Whether a connection stays that nobody needs at the moment is no matter of rules.
+        // The RFC does not specify whether an idle connection stays open.
         let over = [format!("{server} alive"), format!("{server} closed"), server.to_owned()];
         let over = over.each_ref().map(|words| words.trim_start());
         let story = Story::play(&mut peer, &parts(&row.1), &over).tell();

@@ -10,7 +10,7 @@ use crate::http2::{PAUSE, Row};
 
 pub(crate) const GET: [Field<'_>; 4] =
     [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];
-/// Answered when its body is complete.
+/// The proxy responds once the body is complete.
 pub(crate) const POST: [Field<'_>; 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/body"), (":authority", "a.example")];
 
@@ -358,7 +358,7 @@ pub(crate) fn rows() -> Vec<Row> {
             "FLOW_CONTROL_ERROR",
             "alive",
         ),
-        // ---- 6.10: heads in parts
+        // ---- 6.10: CONTINUATION
         ("6.10 a head in two parts", say![begun, last], "1:200 alive", ""),
         (
             "6.10 a head in many parts",

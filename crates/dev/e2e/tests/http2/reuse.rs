@@ -17,7 +17,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(a_dead_connection_of_fastcgi_is_noticed_too).standfast_only(),
 ];
 
-/// Says over which connection it was asked.
+/// A server that responds with the source port of the connection.
 const SERVER: &str = "
 defaults
   mode http
@@ -43,7 +43,7 @@ listen fe
   server s 127.0.0.1:SERVER proto h2 EXTRA
 ";
 
-/// Asks once; returns the body of the answer.
+/// Sends one request and returns the response body.
 fn ask(client: &mut TcpStream, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nHost: a.example\r\n\r\n");
     client.write_all(request.as_bytes()).expect("the proxy reads");
@@ -65,7 +65,7 @@ fn ask(client: &mut TcpStream, path: &str) -> String {
 
 fn connections_to_servers_are_shared_as_the_configuration_says() {
     let server = Subject::start("reuse-server", SERVER);
-    // Clients by their letters, and for each request the connection that carries it.
+    // `clients` has one letter per request. `connections` has the server connection that must carry each.
     for (mode, extra, clients, connections) in [
         ("safe", "", "AABBCABA", "11213111"),
         ("never", "", "AABBCABA", "11223121"),
@@ -74,7 +74,7 @@ fn connections_to_servers_are_shared_as_the_configuration_says() {
         ("safe", "max-reuse 1", "AABBCABA", "11223344"),
         ("always", "max-reuse 0", "AABBCABA", "12345678"),
         ("always", "pool-max-conn 0", "AABBCABA", "12345678"),
-        // A small letter authenticates the connection, which nobody else gets then.
+        // A lower-case letter authenticates the connection with NTLM, which makes it private.
         ("always", "", "AaABBAB", "1112212"),
         ("safe", "", "AaABBAB", "1112212"),
     ] {
@@ -91,8 +91,8 @@ fn connections_to_servers_are_shared_as_the_configuration_says() {
                 known.len() - 1
             });
             got += &(place + 1).to_string();
-            // What was used is free again a moment after its answer. The proxy has one thread, so a further
-            // response shows that it has run since then.
+            // A connection becomes idle a moment after its response. The proxy has one thread, so another response
+            // shows that it has run since then.
             std::thread::sleep(Duration::from_millis(20));
             ask(&mut connect(), "/barrier");
         }
@@ -100,7 +100,7 @@ fn connections_to_servers_are_shared_as_the_configuration_says() {
     }
 }
 
-/// A server that waits for its first request; `answers`: it says something to it.
+/// Accepts a connection and waits for its first request. Responds to it if `responds` is set.
 fn serve(listener: &TcpListener, answers: bool) -> Peer {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut server = Peer::accept(listener).expect("somebody connects");
@@ -127,7 +127,7 @@ fn connections_that_nobody_can_use_end() {
         String::from_utf8_lossy(&room[9..]).into_owned()
     };
 
-    // One that was for one client only goes with it.
+    // A private connection closes with its client.
     let proxy = Subject::start("private", &config.replace("MODE", "never"));
     let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
     ask(&mut client);
@@ -137,7 +137,7 @@ fn connections_that_nobody_can_use_end() {
     let left = server.until(Instant::now() + Duration::from_secs(2), |it| it.kind == GOAWAY);
     assert!(left.is_some(), "the connection waits for a client that has gone");
 
-    // One that has gone without a word costs one request.
+    // A connection that dies silently fails only one request.
     let proxy = Subject::start("dead", &config.replace("MODE", "always"));
     let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
     ask(&mut client);
@@ -149,8 +149,8 @@ fn connections_that_nobody_can_use_end() {
     assert_eq!(hear(&mut client), "204");
 }
 
-/// Requests keep coming, each of which is given up within 200 ms. Whether a server that says nothing to them gets a second
-/// connection.
+/// Sends requests that each time out after 200 ms to a server that never responds. Returns whether the proxy opens a
+/// second connection.
 fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("it need not wait");
@@ -159,7 +159,7 @@ fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
     let config = config.replace("server 10s", "server 200ms").replace("MODE", "always");
     let proxy = Subject::start(name, &config);
     let (mut clients, mut accepted) = (Vec::new(), Vec::new());
-    // Fewer than fill a connection.
+    // Stay below a connection's stream limit.
     while clients.len() < 80 && accepted.len() < 2 {
         let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
         client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("the proxy reads");

@@ -16,10 +16,10 @@ use crate::http2::wire::{
     ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, Heard, PING, Peer, RST_STREAM, frame,
 };
 
-/// How long nothing may happen before a story is over.
+/// How long to wait for the expected result.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The names of the reasons in their order.
+/// The names of the error codes, by value.
 const REASONS: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
@@ -37,7 +37,7 @@ const REASONS: [&str; 14] = [
     "HTTP_1_1_REQUIRED",
 ];
 
-/// See the module.
+/// The state of the streams and the connection, as observed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     streams: BTreeMap<u32, (String, bool)>,
@@ -74,7 +74,7 @@ impl Story {
         }
     }
 
-    /// The words.
+    /// The summary, in the notation above.
     pub(crate) fn tell(&self) -> String {
         if let Some(reason) = self.reason {
             return name(reason) + if self.closed { "" } else { "…" };
@@ -89,8 +89,8 @@ impl Story {
         words.join(" ")
     }
 
-    /// Says all that is in `parts`: before each of them it waits until what was asked before is answered.
-    /// Then it listens until the story is as expected, or nothing more happens.
+    /// Sends each of `parts` once the previous one has its responses. Then receives until the summary is one of
+    /// `expected`, or until the timeout.
     pub(crate) fn play(peer: &mut Peer, parts: &[&[u8]], expected: &[&str]) -> Self {
         let mut story = Self::default();
         for (at, part) in parts.iter().enumerate() {

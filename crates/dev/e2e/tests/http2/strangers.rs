@@ -44,21 +44,21 @@ pub(crate) type Failures = Arc<Mutex<Vec<String>>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Way {
     pub(crate) size: usize,
-    /// Bytes that are sent at once.
+    /// The number of bytes per write.
     pub(crate) step: usize,
     pub(crate) trailers: bool,
-    /// It is broken off after so many bytes.
+    /// The stream is reset after this many bytes.
     pub(crate) breaks: Option<usize>,
 }
 
-/// What happens with a stream.
+/// The behaviour of one stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) id: u64,
     pub(crate) up: Way,
     pub(crate) down: Way,
     pub(crate) interim: usize,
-    /// The answer begins before the whole request was read.
+    /// The response starts before the whole request has been read.
     early: bool,
 }
 
@@ -86,7 +86,7 @@ impl Plan {
     }
 }
 
-/// The bytes from one place of a message to another.
+/// The bytes of a message from offset `from` to `to`.
 pub(crate) fn content(id: u64, from: usize, to: usize) -> Bytes {
     (from..to).map(|at| ((id as usize).wrapping_mul(31) + at + (at >> 8)) as u8).collect()
 }
@@ -97,7 +97,7 @@ pub(crate) fn trailers(id: u64) -> HeaderMap {
     map
 }
 
-/// Sends a part of a message; `ends`: its end too.
+/// Sends a range of a message, and ends the stream if `ends` is set.
 async fn send(
     stream: &mut SendStream<Bytes>,
     id: u64,

@@ -12,17 +12,17 @@ use lab::subject::Mode;
 use nix::sys::signal::{Signal, kill};
 use tempfile::TempDir;
 
-/// Where tests keep files. It is the enclosure's own, and vanishes with it.
+/// The directory for test files. It belongs to the sandbox and disappears with it.
 pub(crate) const FILES: &str = "/run";
 
-/// It runs until this is dropped.
+/// A proxy process. It runs until this is dropped.
 pub(crate) struct Subject {
     folder: TempDir,
     process: Child,
     pub(crate) port: u16,
 }
 
-/// Another program than ours is tested.
+/// Whether the program under test is HAProxy.
 pub(crate) fn is_other() -> bool {
     Mode::current() != Mode::Standfast
 }
@@ -31,12 +31,12 @@ pub(crate) fn is_other() -> bool {
 static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
 
 impl Subject {
-    /// Starts it with a file in which `PORT` stands for the port that clients ask.
+    /// Starts the proxy. `PORT` in `config` is replaced by the port that clients connect to.
     pub(crate) fn start(name: &str, config: &str) -> Self {
         Self::start_under(name, config, "true")
     }
 
-    /// The same, after the shell commands of `limits`.
+    /// As [`Self::start`], after the shell commands in `limits`.
     pub(crate) fn start_under(name: &str, config: &str, limits: &str) -> Self {
         let prefix = format!("http2-{name}-");
         let home = TempDir::with_prefix_in(prefix, FILES).expect("a folder");
@@ -70,17 +70,17 @@ impl Subject {
         Self { folder: home, process, port }
     }
 
-    /// Asks it to end when nobody is served any more.
+    /// Starts a soft stop.
     pub(crate) fn stop_softly(&self) {
         self.signal(Signal::SIGUSR1);
     }
 
-    /// Asks it to end at once.
+    /// Starts a hard stop.
     pub(crate) fn stop(&self) {
         self.signal(Signal::SIGTERM);
     }
 
-    /// Replaces some words of its file, and asks it to read that again. It must have `master-worker`.
+    /// Replaces `from` with `to` in the configuration and reloads. Requires `master-worker`.
     pub(crate) fn reload(&self, from: &str, to: &str) {
         let file = self.folder.path().join("cfg");
         let config = fs::read_to_string(&file).expect("its file");
@@ -92,7 +92,7 @@ impl Subject {
         kill(nix::unistd::Pid::from_raw(self.process.id() as i32), signal).expect("it runs");
     }
 
-    /// Whether it ends within some seconds.
+    /// Whether the process exits within ten seconds.
     pub(crate) fn ends(&mut self) -> bool {
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(10) {
@@ -104,7 +104,7 @@ impl Subject {
         false
     }
 
-    /// In kB, without the pages of its program, which come and go.
+    /// Resident anonymous memory in kB. The pages of the executable are excluded because they vary.
     pub(crate) fn memory(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("it runs");
@@ -112,7 +112,7 @@ impl Subject {
         line.and_then(|it| it.trim().strip_suffix(" kB")?.parse().ok()).expect("its memory")
     }
 
-    /// Time of the processor that it took until now.
+    /// The CPU time used so far.
     pub(crate) fn work(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
         let stat = stat.expect("it runs");

@@ -22,12 +22,12 @@ pub(crate) const END_STREAM: u8 = 1;
 pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 pub(crate) const WITH_PRIORITY: u8 = 0x20;
-/// Both ends: a message without a body.
+/// The flags of a complete message without a body.
 pub(crate) const WHOLE: u8 = END_STREAM | END_HEADERS;
 
 pub(crate) type Field<'a> = (&'a str, &'a str);
 
-/// A frame, whatever its payload is.
+/// A frame with any payload.
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: impl AsRef<[u8]>) -> Vec<u8> {
     let payload = payload.as_ref();
     let length = (payload.len() as u32).to_be_bytes();
@@ -44,7 +44,7 @@ pub(crate) fn setting(name: u16, value: u32) -> Vec<u8> {
     frame(SETTINGS, 0, 0, [&name.to_be_bytes()[..], &value.to_be_bytes()].concat())
 }
 
-/// Fields in their plainest form: names and values as they are, nothing remembered.
+/// A header block of literals without indexing (RFC 7541, section 6.2.2).
 pub(crate) fn block(fields: &[Field<'_>]) -> Vec<u8> {
     let text = |text: &str| {
         let length = match text.len() {
@@ -64,7 +64,7 @@ pub(crate) fn headers(stream: u32, flags: u8, fields: &[Field<'_>]) -> Vec<u8> {
     frame(HEADERS, flags, stream, block(fields))
 }
 
-/// A frame that came.
+/// A received frame.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: u8,
@@ -74,13 +74,13 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// The number of 32 bits at this place.
+    /// The 32-bit number at this offset of the payload.
     pub(crate) fn number(&self, at: usize) -> u32 {
         self.payload.get(at..at + 4).map_or(0, |it| u32::from_be_bytes(it.try_into().unwrap()))
     }
 
-    /// The fields of HEADERS, as who remembers nothing writes them. Of the names that have numbers only
-    /// those are known that tests ask for.
+    /// Decodes a header block from an encoder that has no dynamic table. Only the static entries that tests need are
+    /// supported.
     pub(crate) fn fields(&self) -> Vec<(String, String)> {
         let (mut input, mut all) = (&self.payload[..], Vec::new());
         while let Some(&first) = input.first() {
@@ -149,13 +149,13 @@ fn text(input: &mut &[u8]) -> String {
     String::from_utf8_lossy(text).into_owned()
 }
 
-/// What there is to hear.
+/// The result of reading a frame.
 #[derive(Debug)]
 pub(crate) enum Heard {
     Frame(Frame),
     /// The connection has ended.
     Closed,
-    /// Nothing until the deadline.
+    /// The deadline has passed.
     Nothing,
 }
 
@@ -174,12 +174,12 @@ impl From<TcpStream> for Peer {
 }
 
 impl Peer {
-    /// A client that has said nothing yet.
+    /// A client that has sent nothing yet.
     pub(crate) fn connect(port: u16) -> Self {
         TcpStream::connect(("127.0.0.1", port)).expect("the proxy listens").into()
     }
 
-    /// The next one who connects. `None`: nobody does.
+    /// Accepts the next connection. Returns `None` after five seconds.
     pub(crate) fn accept(listener: &TcpListener) -> Option<Self> {
         listener.set_nonblocking(true).expect("a socket");
         let deadline = Instant::now() + Duration::from_secs(5);
@@ -193,7 +193,7 @@ impl Peer {
         None
     }
 
-    /// A client that has begun as it should, with these frames after its preface.
+    /// A client that has sent its preface, followed by these frames.
     pub(crate) fn client(port: u16, settings: &[u8]) -> Self {
         let mut peer = Self::connect(port);
         peer.say(PREFACE);
@@ -201,22 +201,22 @@ impl Peer {
         peer
     }
 
-    /// Says something. Who has gone does not hear it, which is noticed by listening.
+    /// Sends bytes and ignores errors. A closed connection shows at the next read.
     pub(crate) fn say(&mut self, bytes: impl AsRef<[u8]>) {
         self.can_say(bytes);
     }
 
-    /// Likewise; `false`: the other side has closed.
+    /// Sends bytes. Returns `false` if the other side has closed.
     pub(crate) fn can_say(&mut self, bytes: impl AsRef<[u8]>) -> bool {
         self.stream.write_all(bytes.as_ref()).is_ok()
     }
 
-    /// Says nothing more, and goes on listening.
+    /// Shuts down the sending side.
     pub(crate) fn finish(&self) {
         let _ = self.stream.shutdown(Shutdown::Write);
     }
 
-    /// Bytes that came ahead of all frames.
+    /// Reads `length` raw bytes, such as the preface.
     pub(crate) fn take(&mut self, length: usize, deadline: Instant) -> Option<Vec<u8>> {
         while self.input.len() < length {
             if !matches!(self.fill(deadline), Some(1..)) {
@@ -250,7 +250,7 @@ impl Peer {
         }
     }
 
-    /// Hears frames until one fits. `None`: none did.
+    /// Reads frames until `matches` accepts one. Returns `None` at the deadline or the end of the connection.
     pub(crate) fn until(
         &mut self,
         deadline: Instant,
@@ -264,7 +264,7 @@ impl Peer {
         None
     }
 
-    /// Reads once. 0: nothing more will come; `None`: nothing came in time.
+    /// Reads once. Returns 0 at the end of the connection, and `None` at the deadline.
     fn fill(&mut self, deadline: Instant) -> Option<usize> {
         let left = deadline.checked_duration_since(Instant::now())?.max(Duration::from_millis(1));
         self.stream.set_read_timeout(Some(left)).expect("a socket");
@@ -277,7 +277,7 @@ impl Peer {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 None
             }
-            // A reset is an end too.
+            // Treat a reset like a close.
             Err(_) => Some(0),
         }
     }

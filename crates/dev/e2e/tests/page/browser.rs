@@ -14,7 +14,7 @@ use lab::cluster::LIMIT;
 use lab::journal::{eventually, wait_until};
 use serde_json::{Value, json};
 
-/// The descriptors 3 and 4 are its debugging pipes. What it keeps is in the machine's own `/tmp`.
+/// Descriptors 3 and 4 are Chromium's debugging pipes. Its profile is in the machine's own `/tmp`.
 const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage \
     --no-first-run --disable-background-networking --disable-component-update --no-proxy-server \
     --user-data-dir=/tmp/browser --remote-debugging-pipe about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1";
@@ -24,7 +24,7 @@ pub(crate) const LOAD_LIMIT: Duration = Duration::from_secs(180);
 
 /// Width and height of a small phone's screen, in CSS pixels.
 pub(crate) const PHONE: [u32; 2] = [360, 740];
-/// The same of a laptop's.
+/// Width and height of a laptop's screen.
 pub(crate) const LAPTOP: [u32; 2] = [1280, 800];
 
 pub(crate) struct Browser {
@@ -32,14 +32,14 @@ pub(crate) struct Browser {
     to: ChildStdin,
     from: Receiver<Value>,
     last: u64,
-    /// Its one page.
+    /// The session ID of the only tab.
     session: Value,
     /// Exceptions and console errors that the page has caused.
     pub(crate) complaints: Vec<String>,
 }
 
 impl Browser {
-    /// Starts it on a machine of the laboratory.
+    /// Starts Chromium on a machine of the lab.
     pub(crate) fn start(machine: &Namespace) -> Self {
         let mut child = machine.starting(|| {
             let mut command = Command::new("bash");
@@ -173,7 +173,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Its other processes end with it.
+        // Its child processes exit with it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -77,7 +77,7 @@ fn failover() -> Outcome {
     }
     let mut browser = Browser::start(site.node(2));
     browser.open("http://127.0.0.1:9112/");
-    // Both nodes side by side, from the text that needs no script.
+    // Both nodes are shown side by side, in the server-rendered text.
     let cell = |number: usize, state: &str| {
         let cells = "[...document.querySelectorAll('#r-WEB .cell')].map((it) => it.textContent)";
         format!("{cells}.some((it) => it.includes('lb{number}: {state}'))")
@@ -85,16 +85,16 @@ fn failover() -> Outcome {
     browser.wait(&cell(1, "MASTER"));
     browser.wait(&cell(2, "BACKUP"));
     browser.wait("document.getElementById('verdict').textContent === 'No problems'");
-    // This is the same document until the end, and what the reader has opened stays open.
+    // The page is never reloaded, and what the user has expanded stays open.
     browser.value("document.getElementById('r-WEB').open = window.isSame = true");
 
-    // The reader has copied something.
+    // A text selection must not block updates.
     browser.value("getSelection().selectAllChildren(document.querySelector('h2'))");
     site.program(1, "keepalived")?.kill_tree();
     browser.wait(&cell(2, "MASTER"));
     browser.value("getSelection().empty()");
     browser.wait("document.body.textContent.includes('unreachable')");
-    // Events without a pause, as of many servers that flap.
+    // A continuous stream of events, as from many flapping servers.
     browser.value("setInterval(() => events.onmessage(), 20)");
     site.restart(1, "keepalived")?;
     browser.wait(&cell(1, "MASTER"));
@@ -109,17 +109,17 @@ fn failover() -> Outcome {
     background(&mut browser);
     late_answer(&mut browser);
     tokens(&mut browser);
-    // A bookmark has the token in it.
+    // A bookmark with the token in its URL.
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
     browser.wait("!window.isSame && typeof shown === 'number' && shown > 0");
 
-    // The daemon of this node is gone: what is shown is no more the present.
+    // Without this node's daemon, the page shows that its data is stale.
     site.program(2, "keepalived")?.kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No response since')");
     Ok(())
 }
 
-/// After `-sf` the backend of the old process does not take the place of the new one's.
+/// After `-sf`, the old process's backend does not replace the new one of the same name.
 fn equal_names(browser: &mut Browser) {
     let changed = "{
         const body = (text) => new DOMParser().parseFromString(text, 'text/html').body;
@@ -130,7 +130,7 @@ fn equal_names(browser: &mut Browser) {
     assert_eq!(browser.value(changed), "DOWN,UP");
 }
 
-/// A tab that does not ask does not say that all is well.
+/// A hidden tab does not poll, so its title must not claim that all is well.
 fn background(browser: &mut Browser) {
     let tell = "document.dispatchEvent(new Event('visibilitychange')), document.title";
     let hide = "Object.defineProperty(document, 'hidden', { value: true, configurable: true })";
@@ -139,7 +139,7 @@ fn background(browser: &mut Browser) {
     browser.wait("document.title.includes('No problems')");
 }
 
-/// The answer to an earlier order does not take the place of the question that is open.
+/// The result of an earlier command does not replace an open confirmation dialog.
 fn late_answer(browser: &mut Browser) {
     browser.value("ask('Sure?').then((it) => (window.given = it)), 0");
     browser.value("ask('Done.').then(() => (window.isRead = true)), 0");
@@ -156,7 +156,7 @@ fn enter_token(browser: &mut Browser, token: &str) {
     browser.value("document.querySelector('dialog button').click()");
 }
 
-/// Only the token that allows changes is kept; of others the reader is told.
+/// Only the token that allows changes is stored. Others are rejected with a message.
 fn tokens(browser: &mut Browser) {
     for wrong in [TOKEN, "cut off…"] {
         enter_token(browser, wrong);

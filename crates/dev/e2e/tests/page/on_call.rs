@@ -37,7 +37,7 @@ pub(crate) fn night() -> Outcome {
     let _visitor = Visitor::start(pair.lab(), pair.lab().client(), pause, move || client.page());
     let browser = &mut Browser::start(pair.node(2));
 
-    // Nobody has looked at the page before the failure.
+    // The page is first opened after the failure.
     pull(&pair)?;
     first_view(browser);
     browser.value(HURRY);

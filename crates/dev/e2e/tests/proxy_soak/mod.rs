@@ -30,7 +30,7 @@ use self::visitor::Visitors;
 
 const ORIGINS: usize = 4;
 const VISITORS: u64 = 6;
-/// What a step breaks is whole again after so long.
+/// Requests may fail for this long after a disruptive step.
 const MOMENT: Duration = Duration::from_secs(2);
 
 pub(crate) fn main() -> ExitCode {
@@ -64,7 +64,7 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// What a step did, and until when requests may fail for it.
+/// What a step did, and for how long requests may fail after it.
 struct Step {
     at: Instant,
     what: String,
@@ -79,7 +79,7 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
     let began = Instant::now();
     let mut steps = Vec::new();
 
-    // What it needs once it has served everybody.
+    // The baseline usage, after a warm-up.
     let warm = Visitors::start(VISITORS, proxy.port(), seed);
     thread::sleep(Duration::from_secs(2));
     let mut served = warm.stop();
@@ -106,7 +106,7 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
                 ("the worker is killed".to_owned(), MOMENT * 2)
             }
             14 => (proxy.order(&format!("shutdown sessions server be/s{}", origin + 1))?, MOMENT),
-            // Only two of them: a third may be dead, and somebody must serve.
+            // Drain only the first two, so that one server remains if another is dead.
             15 => (
                 proxy.order(&format!("set server be/s{} state drain", origin % 2 + 1))?,
                 Duration::ZERO,
@@ -133,7 +133,7 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
     };
     for failure in &sums.failures {
         let excused = steps.iter().any(|step| {
-            // A stall prolongs an outage, but excuses none.
+            // A stall prolongs an expected outage, but does not justify one.
             let stall = heartbeat::stalled(step.at).min(step.excuses);
             step.at <= failure.at && failure.at <= step.at + step.excuses + stall + failure.took
         });
@@ -180,7 +180,7 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
     ))
 }
 
-/// A flag that ends threads.
+/// A flag that stops threads.
 type Flag = Arc<std::sync::atomic::AtomicBool>;
 
 fn is_set(flag: &Flag) -> bool {

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use crate::proxy_soak::{Flag, is_set};
 
-/// The server.
 pub(crate) struct Origin {
     number: usize,
     port: u16,
-    /// Set when it is dead; a new life has a new one.
+    /// Set when the server is killed. Each restart has a new flag.
     dead: Flag,
     open: Arc<Mutex<Vec<TcpStream>>>,
 }
@@ -53,13 +52,13 @@ impl Origin {
                 if let Ok(copy) = client.try_clone() {
                     open.lock().expect("no panic").push(copy);
                 }
-                // A client that breaks off ends its thread.
+                // The thread ends when the client aborts.
                 thread::spawn(move || serve(&client, number));
             }
         });
     }
 
-    /// Nobody listens any more, and all connections break.
+    /// Closes the listener and all connections.
     pub(crate) fn die(&mut self) {
         self.dead.store(true, std::sync::atomic::Ordering::Relaxed);
         for stream in self.open.lock().expect("no panic").drain(..) {
@@ -71,7 +70,7 @@ impl Origin {
         if self.lives() {
             return;
         }
-        // The thread of the life before still holds the port for a moment.
+        // The previous listener's thread still holds the port for a moment.
         for _ in 0..1000 {
             if let Ok(listener) = TcpListener::bind(("127.0.0.1", self.port)) {
                 return self.live(listener);
@@ -82,7 +81,7 @@ impl Origin {
     }
 }
 
-/// The byte at a place of the answer to a number.
+/// The byte at `offset` of the response body for request `id`.
 pub(crate) fn byte(id: u64, place: usize) -> u8 {
     (id as usize).wrapping_mul(31).wrapping_add(place) as u8
 }

@@ -15,13 +15,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-/// How long anything may take on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Free, because the test has its own network.
 const PORT: u16 = 8000;
 
-/// It runs until this is dropped.
+/// A proxy in master-worker mode. It runs until this is dropped.
 pub(crate) struct Proxy {
     folder: TempDir,
     master: Child,
@@ -30,7 +30,7 @@ pub(crate) struct Proxy {
     generation: u32,
 }
 
-/// What the worker holds.
+/// The worker's resource usage.
 pub(crate) struct Needs {
     pub(crate) descriptors: usize,
     /// In bytes.
@@ -72,20 +72,20 @@ impl Proxy {
         kill(master, signal).map_err(|error| format!("the master: {error}"))
     }
 
-    /// Writes another file and has it read; returns when it counts.
+    /// Reloads with a new random configuration, and waits until it is active.
     pub(crate) fn reload(&mut self, dice: &mut Dice) -> Result<String, String> {
         self.generation += 1;
         let mut text = String::new();
         let folder = self.folder.path();
         write_config(&mut text, folder, self.port, &self.origins, self.generation, dice);
         fs::write(folder.join("cfg"), text).map_err(|error| error.to_string())?;
-        // Until the master has heard of it, the death of the worker undoes a reload.
+        // Until the master has confirmed the reload, the death of the worker would undo it.
         self.reload_until("Loading success")?;
         self.await_generation()?;
         Ok(format!("reload {}", self.generation))
     }
 
-    /// Has a file read that cannot be used.
+    /// Reloads with an invalid configuration.
     pub(crate) fn reload_broken(&self) -> Result<String, String> {
         let file = self.folder.path().join("cfg");
         let good = fs::read(&file).map_err(|error| error.to_string())?;
@@ -95,7 +95,7 @@ impl Proxy {
         Ok("reload of a broken file".to_owned())
     }
 
-    /// Orders a reload, and waits for these words in the log.
+    /// Triggers a reload and waits for `words` in the log.
     fn reload_until(&self, words: &str) -> Result<(), String> {
         let log = self.folder.path().join("log");
         let said = || fs::read(&log).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Proxy {
         list.unwrap_or_default().split_ascii_whitespace().filter_map(|it| it.parse().ok()).collect()
     }
 
-    /// It replaces a worker that dies. HAProxy's master ends with it.
+    /// Standfast replaces a worker that dies, while HAProxy's master exits.
     pub(crate) fn is_ours(&self) -> bool {
         Mode::current() == Mode::Standfast
     }
@@ -142,7 +142,7 @@ impl Proxy {
         self.await_generation()
     }
 
-    /// Asks the runtime API.
+    /// Sends a command to the runtime API.
     pub(crate) fn order(&self, order: &str) -> Result<String, String> {
         let mut answer = String::new();
         // The worker may be a new one that does not listen yet.
@@ -162,7 +162,7 @@ impl Proxy {
         }
     }
 
-    /// What it holds when nobody asks: connections to servers that wait are gone by then.
+    /// The worker's usage once it is idle and has closed its idle server connections.
     pub(crate) fn needs(&self) -> Result<Needs, String> {
         let look = || -> Result<Needs, String> {
             let worker = self.worker()?;
@@ -187,14 +187,14 @@ impl Proxy {
         Ok(last)
     }
 
-    /// The end of what it printed.
+    /// The end of the proxy's output.
     pub(crate) fn last_words(&self) -> String {
         let log = fs::read(self.folder.path().join("log")).unwrap_or_default();
         let log = String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]).into_owned();
         format!("the proxy said last:\n{log}\n")
     }
 
-    /// A soft stop: it ends by itself.
+    /// Starts a soft stop and waits until the master exits.
     pub(crate) fn stop(&mut self) -> Result<(), String> {
         self.signal(Signal::SIGUSR1)?;
         let master = &mut self.master;
@@ -217,7 +217,7 @@ fn wait(what: &str, happened: impl FnMut() -> bool) -> Result<(), String> {
     lab::journal::wait_for(what, TIMEOUT, happened).map_err(|late| late.to_string())
 }
 
-/// A file that serves the same as all others, in another way.
+/// Writes a configuration with random settings that do not change the responses.
 fn write_config(
     out: &mut String,
     folder: &Path,

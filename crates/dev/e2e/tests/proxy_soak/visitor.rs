@@ -11,32 +11,32 @@ use e2e::dice::Dice;
 use crate::proxy_soak::origin::byte;
 use crate::proxy_soak::{Flag, is_set};
 
-/// No number is asked for twice.
+/// Every request has a unique ID.
 static NEXT: AtomicU64 = AtomicU64::new(1);
 
-/// All clients.
+/// The client threads.
 pub(crate) struct Visitors {
     end: Flag,
     threads: Vec<JoinHandle<Sums>>,
 }
 
-/// What they saw.
+/// What the clients observed.
 #[derive(Default)]
 pub(crate) struct Sums {
     pub(crate) answers: u64,
-    /// Connections that were closed while they waited for another request.
+    /// Idle keep-alive connections that the proxy closed.
     pub(crate) closed: u64,
     pub(crate) failures: Vec<Failure>,
 }
 
-/// A request that got no answer, or not its own.
+/// A request that got no response, or a wrong one.
 pub(crate) struct Failure {
-    /// When it was seen.
+    /// When the failure was detected.
     pub(crate) at: Instant,
-    /// So long after the question.
+    /// The time since the request was sent.
     pub(crate) took: Duration,
     pub(crate) what: String,
-    /// Nothing excuses it.
+    /// The response was wrong, which is never acceptable.
     pub(crate) is_wrong: bool,
 }
 
@@ -69,13 +69,13 @@ impl Visitors {
     }
 }
 
-/// Why there is no answer.
+/// Why a request failed.
 enum Broken {
-    /// Nothing came: the connection was closed.
+    /// The connection was closed without a response.
     Closed,
-    /// The answer is cut short, or there is an error page.
+    /// The response is truncated, or is an error page.
     Failed(String),
-    /// It is the answer to something else.
+    /// The response does not match the request.
     Wrong(String),
 }
 
@@ -100,7 +100,7 @@ fn visit(port: u16, dice: &mut Dice, end: &Flag) -> Sums {
             (0..1 + dice.below(12) / 11).map(|_| Request::by_chance(dice)).collect();
         let wire: Vec<u8> = requests.iter().flat_map(Request::wire).collect();
         match dice.below(50) {
-            // Goes in the middle of its question, or of the answer.
+            // Abort in the middle of the request, or of the response.
             0 => drop(stream.get_ref().write_all(&wire[..dice.below(wire.len())])),
             1 => {
                 let _ = stream.get_ref().write_all(&wire);
@@ -118,7 +118,7 @@ fn visit(port: u16, dice: &mut Dice, end: &Flag) -> Sums {
                 }
                 match outcome {
                     Ok(()) => connection = Some(stream),
-                    // A client asks again on a new connection then.
+                    // A real client would retry on a new connection.
                     Err(Broken::Closed) if reused => sums.closed += 1,
                     Err(Broken::Closed) => {
                         sums.fail(began, format!("{}: closed, {sent:?}", requests[0]), false);
@@ -153,7 +153,6 @@ fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// One question.
 struct Request {
     method: &'static str,
     id: u64,
@@ -204,7 +203,7 @@ impl Request {
         out
     }
 
-    /// Reads an answer: it must be the one to this question.
+    /// Reads a response and checks that it matches this request.
     fn check(&self, stream: &mut BufReader<TcpStream>) -> Result<(), Broken> {
         let cut = |error: io::Error| Broken::Failed(format!("the answer is cut short: {error}"));
         let mut line = String::new();

@@ -16,19 +16,17 @@ use crate::soak::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB
 use crate::soak::fault::{Blow, Ill, Step};
 use crate::soak::leftovers;
 
-/// What a service is allowed to go without exactly one holder after the last thing that happened:
-/// the check's interval (1 s), the longest down timer (0.8 s), a node that starts and waits for it
-/// once more, and a loaded machine.
+/// How long after a step a service may be without exactly one holder: the check's interval (1 s), the longest down
+/// timer (0.8 s), a node that starts and waits for that timer again, and a loaded machine.
 const LIMIT: Duration = Duration::from_secs(4);
 
-/// For how long everything must be right before the next step.
+/// How long the invariants must hold before the next step.
 const CALM: Duration = Duration::from_millis(1200);
 
-/// Of this many steps at most three kill a node's role: five deaths in a minute end the daemon, as
-/// they should.
+/// At most three of this many steps kill a node's role, because five deaths in a minute stop the daemon by design.
 const KILLS: usize = 30;
 
-/// A virtual address that one of `nodes` holds; who has the highest priority comes first.
+/// A virtual address that one of `nodes` holds. They are listed by descending priority.
 struct Service {
     instance: &'static str,
     address: &'static str,
@@ -44,13 +42,13 @@ const SERVICES: [Service; 3] = [
 /// What a node's state means for one service.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// It is a candidate like the others.
+    /// The node takes part in the election.
     Plays,
-    /// It cannot serve and must not hold the address.
+    /// The node cannot serve and must not hold the address.
     Out,
-    /// It neither hears the others nor is heard; what it holds is its own affair.
+    /// The node neither sends nor receives adverts, so it may or may not hold the address.
     Apart,
-    /// The others hear it, so they may leave the address to it, but it does not hear them.
+    /// The others receive the node's adverts and may leave the address to it, but it does not receive theirs.
     Loud,
 }
 
@@ -83,7 +81,7 @@ impl Cluster {
         })
     }
 
-    /// Starts everybody and waits until the services are held.
+    /// Starts all daemons and waits until the services are held.
     pub(crate) fn begin(&mut self) -> Result<(), String> {
         for number in 1..=3 {
             self.lab.write(number, CHECK, CHECKS[0]).map_err(say)?;
@@ -104,7 +102,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Something happens, and then everything must be in order again.
+    /// Applies a random step and waits until the invariants hold again.
     pub(crate) fn step(&mut self, step: usize, dice: &mut Dice) -> Result<(), String> {
         let (number, what) = self.choose(step, dice);
         self.carry_out(&format!("step {step}"), number, what).map_err(say)?;
@@ -114,7 +112,7 @@ impl Cluster {
         self.settle()
     }
 
-    /// Everybody is healed, and nothing is left over: neither in what runs, nor after its end.
+    /// Ends all faults, and checks for leaks while the daemons run and after they stop.
     pub(crate) fn finish(&mut self) -> Result<(), String> {
         for number in 1..=3 {
             if let Some(ill) = self.ills[number - 1] {
@@ -153,7 +151,7 @@ impl Cluster {
         alone.ok_or_else(|| format!("processes are left over: {:?}", leftovers::processes()))
     }
 
-    /// What happened, for the report about a failure.
+    /// The logs and steps, for a failure report.
     pub(crate) fn story(&self) -> String {
         format!("{}steps:\n{}", self.lab.story(), self.chain)
     }
@@ -164,7 +162,7 @@ impl Cluster {
         self.lab.start(number, &subject, &text).map(drop)
     }
 
-    /// At most two nodes are ill at a time, so that somebody can serve.
+    /// Picks a random step. At most two nodes have a fault at a time, so that one can serve.
     fn choose(&self, step: usize, dice: &mut Dice) -> (usize, Step) {
         let ill: Vec<(usize, Ill)> =
             (1..=3).filter_map(|number| Some((number, self.ills[number - 1]?))).collect();
@@ -186,7 +184,7 @@ impl Cluster {
         let recent = self.kills[number - 1].iter().filter(|at| **at + KILLS > step).count();
         let spared = match blow {
             Blow::RoleKilled => recent >= 3,
-            // It ends with the cable in, which would heal the node.
+            // A flap ends with the cable plugged in, which would end the fault.
             Blow::CableFlaps(_) => self.ills[number - 1] == Some(Ill::Unplugged),
             _ => false,
         };
@@ -223,10 +221,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until everything has been right for a while.
+    /// Waits until the invariants have held for a while.
     fn settle(&self) -> Result<(), String> {
         let begin = Instant::now();
-        // The time for which the machine did not serve us is nobody's fault.
+        // Time for which the machine stalled does not count.
         let late = || heartbeat::remaining(begin, LIMIT).is_zero();
         let mut calm = Instant::now();
         while calm.elapsed() < CALM {
@@ -247,7 +245,8 @@ impl Cluster {
         }
     }
 
-    /// Without faults the highest priority holds each service, and a client is answered.
+    /// Checks that without faults the node with the highest priority holds each service, and that a client gets
+    /// replies.
     fn at_home(&self) -> Result<(), String> {
         for service in &SERVICES {
             let home = service.nodes[0];
@@ -294,7 +293,7 @@ impl Cluster {
         }
     }
 
-    /// What is wrong with who holds which address; `None` when all is in order.
+    /// Describes a violation of the invariants on address holders, if there is one.
     fn wrong(&self) -> Option<String> {
         for service in &SERVICES {
             let Service { address, nodes, .. } = service;
@@ -321,7 +320,7 @@ impl Cluster {
                 return Some(format!("nobody holds {address}"));
             }
         }
-        // What belongs to an address comes and goes with it.
+        // An instance's excluded address moves with its virtual address.
         self.ours().find_map(|number| {
             let (web, other) = (self.holds(number, WEB), self.holds(number, WEB6));
             let possible = !self.ills[number - 1].is_some_and(Ill::without_ipv6);
@@ -330,7 +329,7 @@ impl Cluster {
         })
     }
 
-    /// What is wrong inside of the nodes: routes, rules, and what `status` says.
+    /// Describes a violation within a node, if there is one: in its routes, rules or `status` output.
     fn wrong_inside(&self) -> Option<String> {
         self.ours().find_map(|number| {
             let node = self.lab.node(number);
@@ -349,7 +348,7 @@ impl Cluster {
             {
                 return Some(text);
             }
-            // Its exit status tells whether the services are well, which two masters are not.
+            // Ignore the exit status, which is non-zero with two masters.
             let line = "/run/lab/standfast status --json; true";
             let status = node.feed(&["sh", "-c", line], "").unwrap_or_default();
             let Ok(status) = serde_json::from_str::<Value>(&status) else {
@@ -368,7 +367,7 @@ impl Cluster {
         })
     }
 
-    /// The nodes with Standfast that can act.
+    /// The nodes on which Standfast is running.
     fn ours(&self) -> impl Iterator<Item = usize> {
         (1..=3).filter(|number| {
             self.subjects[number - 1].is_standfast()
@@ -381,7 +380,7 @@ impl Cluster {
     }
 }
 
-/// The state of an instance in the answer of `status --json`, wherever it stands in there.
+/// The state of an instance in the output of `status --json`, at any depth.
 fn state<'a>(status: &'a Value, instance: &str) -> Option<&'a str> {
     match status {
         Value::Object(map) => match map.get("instances") {

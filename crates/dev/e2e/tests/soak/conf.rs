@@ -14,15 +14,15 @@ pub(crate) const SIX: &str = "2001:db8::200";
 /// check.
 pub(crate) const SIGNED: &str = "198.51.100.102";
 
-/// The script that tells whether the node is healthy.
+/// The health check script.
 pub(crate) const CHECK: &str = "/run/check";
-/// Its text while it is, and while it is not.
+/// Its content for a healthy and for a failing node.
 pub(crate) const CHECKS: [&str; 2] = ["#!/bin/sh\nexit 0\n", "#!/bin/sh\necho ill\nexit 1\n"];
 /// The key of [`SIGNED`].
 pub(crate) const KEY: &str = "/run/key";
 
-/// The file for node `number`. The nodes have different priorities for each service. `edition`
-/// changes something that no other node sees.
+/// The file for node `number`. The nodes have different priorities for each service. `edition` changes a setting that
+/// no other node can see.
 pub(crate) fn text(number: usize, standfast: bool, edition: usize) -> String {
     let priority = |order: [u8; 3]| order[number - 1];
     let check = if standfast { "  track_script {\n    healthy\n  }\n" } else { "" };

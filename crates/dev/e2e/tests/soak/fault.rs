@@ -12,16 +12,16 @@ use nix::unistd::Pid;
 
 use crate::soak::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
 
-/// A state that lasts until the node is healed.
+/// A fault that lasts until it is ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ill {
     /// The cable is out: no carrier.
     Unplugged,
     /// The switch forwards nothing; the carrier stays.
     CutOff,
-    /// Protocol 112 is dropped on its way in.
+    /// Incoming VRRP packets are dropped.
     Deaf,
-    /// Protocol 112 is dropped on its way out.
+    /// Outgoing VRRP packets are dropped.
     Mute,
     /// All processes of the daemon are stopped (SIGSTOP).
     Frozen,
@@ -31,24 +31,24 @@ pub(crate) enum Ill {
     NoIpv6,
     /// An MTU below 1280, which takes IPv6 away from the interface.
     SmallMtu,
-    /// The daemon was ended the planned way.
+    /// The daemon was stopped gracefully.
     Stopped,
 }
 
-/// Something that is over at once, or after this many milliseconds.
+/// A fault that is over at once, or after the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blow {
-    /// Somebody deletes a virtual address.
+    /// Another program deletes a virtual address.
     AddressDeleted(&'static str),
-    /// Somebody deletes the virtual route.
+    /// Another program deletes the virtual route.
     RouteDeleted,
-    /// Somebody lets the virtual route lead to nowhere, and deletes it.
+    /// Another program turns the virtual route into a blackhole, and then deletes it.
     RouteChanged(u64),
-    /// Somebody deletes the virtual rule.
+    /// Another program deletes the virtual rule.
     RuleDeleted,
     /// `ip link set eth0 down`, and up again.
     LinkDown(u64),
-    /// The cable is out, and in again.
+    /// The cable is pulled and plugged in again.
     CableFlaps(u64),
     /// The interface's own IPv4 address is deleted, and added again.
     OwnAddressGone(u64),
@@ -58,16 +58,15 @@ pub(crate) enum Blow {
     ParentKilled,
     /// SIGHUP after a change that no other node sees.
     Reload,
-    /// SIGHUP with a file that cannot be run.
+    /// SIGHUP with an unusable file.
     BrokenReload(u64),
-    /// SIGHUP while this file is away.
+    /// SIGHUP while this file is missing.
     ReloadWithout(&'static str, u64),
 }
 
-/// One step of the play.
+/// One step of the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The node is as it was before it fell ill.
     Heals(Ill),
     Falls(Ill),
     Takes(Blow),
@@ -84,7 +83,7 @@ impl fmt::Display for Step {
 }
 
 impl Ill {
-    /// One that a node with this program is to bear. Keepalived only gets what it recovers from.
+    /// A random fault for a node with this program. Keepalived gets only those that it recovers from.
     pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
         const COMMON: [Ill; 4] = [Ill::Unplugged, Ill::CutOff, Ill::Frozen, Ill::Stopped];
         const OURS: [Ill; 5] = [Ill::Deaf, Ill::Mute, Ill::CheckFails, Ill::NoIpv6, Ill::SmallMtu];
@@ -92,7 +91,7 @@ impl Ill {
         COMMON.iter().chain(&OURS).nth(number).copied().unwrap_or(Self::Unplugged)
     }
 
-    /// Nobody is there to notice anything.
+    /// Whether the daemon is not running.
     pub(crate) fn absent(self) -> bool {
         matches!(self, Self::Frozen | Self::Stopped)
     }
@@ -102,7 +101,7 @@ impl Ill {
         matches!(self, Self::NoIpv6 | Self::SmallMtu)
     }
 
-    /// Lets it begin on node `number`; [`Ill::Stopped`] ends the daemon.
+    /// Injects the fault on node `number`. [`Ill::Stopped`] stops the daemon.
     pub(crate) fn begin(self, lab: &Lab, number: usize) -> Result<(), LabError> {
         let node = lab.node(number);
         match self {
@@ -127,7 +126,7 @@ impl Ill {
         }
     }
 
-    /// Ends it. Who started a stopped daemon again is the caller.
+    /// Ends the fault. The caller restarts a stopped daemon.
     pub(crate) fn end(self, lab: &Lab, number: usize) -> Result<(), LabError> {
         let node = lab.node(number);
         match self {
@@ -153,7 +152,7 @@ impl Ill {
 }
 
 impl Blow {
-    /// One that a node with this program is to take.
+    /// A random glitch for a node with this program.
     pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
         let pause = 20 + dice.below(900) as u64;
         let all = [
@@ -173,12 +172,11 @@ impl Blow {
         all[dice.below(if standfast { all.len() } else { 2 })]
     }
 
-    /// Strikes node `number`. `edition` is that of its file. Who starts a killed daemon again is
-    /// the caller.
+    /// Injects the glitch on node `number`, whose file has this `edition`. The caller restarts a killed daemon.
     pub(crate) fn strike(self, lab: &Lab, number: usize, edition: usize) -> Result<(), LabError> {
         let node = lab.node(number);
         let daemon = lab.daemon(number);
-        // What is not there cannot be deleted: the node may hold nothing now.
+        // Deleting fails if the node holds nothing at the moment.
         let attempt = |line: &str| drop(node.command(line));
         let file = |edition| conf::text(number, daemon.subject().is_standfast(), edition);
         match self {
@@ -249,7 +247,7 @@ impl Blow {
     }
 }
 
-/// How long a fault lasts is part of the fault.
+/// Sleeps for the duration of a fault.
 fn wait(milliseconds: u64) {
     thread::sleep(Duration::from_millis(milliseconds));
 }
@@ -269,8 +267,8 @@ fn filter(lab: &Lab, number: usize, hook: &str) -> Result<(), LabError> {
     lab.node(number).feed(&["nft", "-f", "-"], &rules).map(drop)
 }
 
-/// The administrator's network scripts put the interface's own IPv6 address back, which the kernel
-/// removed; not while there is no IPv6.
+/// Restores the interface's own IPv6 address, which the kernel removed, as network scripts would. Does nothing while
+/// IPv6 is disabled.
 fn own_ipv6(lab: &Lab, number: usize) -> Result<(), LabError> {
     let node = lab.node(number);
     let possible = node.command("sysctl -n net.ipv6.conf.eth0.disable_ipv6");

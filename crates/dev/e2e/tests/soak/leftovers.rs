@@ -6,7 +6,7 @@ use std::fs;
 
 use lab::{LabError, Namespace};
 
-/// Everything in a machine's network that somebody can set, one line each.
+/// All settings of a machine's network stack, one per line.
 pub(crate) type Kernel = BTreeSet<String>;
 
 /// Reads links, addresses, routes, rules, nftables and sysctls of a machine.
@@ -56,8 +56,7 @@ pub(crate) fn difference(before: &Kernel, after: &Kernel) -> String {
     text
 }
 
-/// All processes of the enclosure but this one; who has ended and was not waited for does not
-/// count.
+/// All processes in the sandbox except this one and zombies.
 pub(crate) fn processes() -> Vec<String> {
     let own = std::process::id().to_string();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();

@@ -26,7 +26,7 @@ use lab::subject::Mode;
 
 use self::cluster::Cluster;
 
-/// What the command line asks for.
+/// The command line's options.
 struct Order {
     seed: u64,
     seconds: u64,
@@ -65,7 +65,7 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// `--seconds N`, `--seed N`, `--steps N`; others are for test runners and mean nothing here.
+/// Parses `--seconds N`, `--seed N` and `--steps N`. Other options are for test runners and are ignored.
 fn order(mut words: impl Iterator<Item = String>) -> Result<Order, String> {
     let (mut seed, mut seconds, mut steps) = (None, None, None);
     while let Some(word) = words.next() {
@@ -78,7 +78,7 @@ fn order(mut words: impl Iterator<Item = String>) -> Result<Order, String> {
         let value = words.next().and_then(|value| value.parse::<u64>().ok());
         *place = Some(value.ok_or_else(|| format!("{word} wants a number"))?);
     }
-    // A run that others wait for plays what it played before; a long one looks for something new.
+    // The default run is reproducible. A long one uses a random seed to find new bugs.
     let chance = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::from(now.subsec_nanos()) % 100_000
@@ -90,7 +90,7 @@ fn order(mut words: impl Iterator<Item = String>) -> Result<Order, String> {
     })
 }
 
-/// Plays; returns the number of steps, or the step that failed and the whole story.
+/// Runs the test. Returns the number of steps, or the step that failed and a report.
 fn soak(order: &Order) -> Result<usize, (usize, String)> {
     let mut dice = Dice::new(order.seed);
     let mut cluster = Cluster::build().map_err(|text| (0, text))?;
@@ -104,7 +104,7 @@ fn soak(order: &Order) -> Result<usize, (usize, String)> {
         }
         cluster.finish()
     };
-    // What was wrong comes last, where it is seen.
+    // Put the error last, where it is visible.
     play().map_err(|text: String| (step, format!("{}soak: {text}", cluster.story())))?;
     Ok(step)
 }

@@ -36,7 +36,7 @@ type Prepare = fn(&Pair);
 const RELEASES: [(&str, Prepare); 2] =
     [("0.1.0", Pair::wait_bfd), ("0.2.0", Pair::apply_and_override)];
 
-/// The bound of every wait.
+/// The timeout of every wait.
 const LIMIT: Duration = Duration::from_secs(60);
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100));
 

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use crate::upgrade::LIMIT;
 use crate::upgrade::servers::Webhooks;
 
-/// Where the laboratory starts the program from.
+/// The path from which the lab starts the program.
 const PROGRAM: &str = "/run/lab/standfast";
 
 /// Journal entries by role, each list in the order of its journal.

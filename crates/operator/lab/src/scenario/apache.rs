@@ -17,9 +17,9 @@ const PROXY: &str = include_str!("../../../../../examples/apache/haproxy.cfg");
 const VRRP: &str = include_str!("../../../../../examples/apache/keepalived.conf");
 const WEB: &str = include_str!("../../../../../examples/apache/apache2.conf");
 
-/// How often the browser asks.
+/// The pause between the browser's requests.
 const PAUSE: Duration = Duration::from_millis(20);
-/// So many pages in a row from one server are no accident.
+/// This many consecutive pages from one server show that the browser sticks to it.
 const MANY: usize = 30;
 
 pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
@@ -92,7 +92,7 @@ pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     narrator.line(&format!("n1 takes the address back. The browser is still on {next}."))
 }
 
-/// The server from which all pages come that are asked for after `since`.
+/// Checks that all pages requested after `since` come from one server, and returns its name.
 fn stays(cluster: &Cluster, visitor: &Visitor, since: Duration) -> Result<String, LabError> {
     let Some(pages) = visitor.next(MANY, since, LIMIT) else {
         let complaint = visitor.complaint().unwrap_or_default();

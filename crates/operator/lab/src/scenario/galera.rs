@@ -19,10 +19,10 @@ const PROXY: &str = include_str!("../../../../../examples/galera/haproxy.cfg");
 const VRRP: &str = include_str!("../../../../../examples/galera/keepalived.conf");
 const DATABASE: &str = include_str!("../../../../../examples/galera/my.cnf");
 
-/// How often the application writes.
+/// The pause between the application's writes.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The accounts: one for the proxy's checks, without any right, and the application's.
+/// An account without privileges for the proxy's checks, and one for the application.
 const ACCOUNTS: &str = "
     CREATE USER 'haproxy'@'%';
     CREATE DATABASE shop;
@@ -55,7 +55,7 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
          --auth-root-authentication-method=normal --skip-name-resolve --innodb-log-file-size=8M \
          --innodb-use-native-aio=0",
     )?;
-    // The first one founds the cluster; from then on it is a member as the others are.
+    // The first node bootstraps the cluster, and is an ordinary member afterwards.
     let found = DATABASE.replace("gcomm://198.51.100.1,198.51.100.2,198.51.100.3", "gcomm://");
     cluster.start(1, &mariadb, &found)?;
     cluster.lab().write(1, config, DATABASE)?;
@@ -82,13 +82,13 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     Ok(cluster)
 }
 
-/// Waits until a database has what the others have.
+/// Waits until a database is synced with the others.
 fn synced(cluster: &Cluster, number: usize) -> Result<(), LabError> {
     let is_synced = || query(cluster, number, STATE).is_ok_and(|it| it.trim() == "Synced");
     cluster.until(&format!("the database on n{number} is synced"), is_synced)
 }
 
-/// Asks a database on its own machine.
+/// Queries a database from its own machine.
 fn query(cluster: &Cluster, number: usize, sql: &str) -> Result<String, LabError> {
     cluster.lab().node(number).feed(&["mariadb", "--socket=/var/lib/mysql/mysqld.sock", "-NB"], sql)
 }
@@ -205,7 +205,7 @@ fn execute(session: &mut Child, sql: &str) -> io::Result<String> {
     Ok(row)
 }
 
-/// Waits until the application has written for a while after `since`; returns its answers.
+/// Waits until the application has written 30 rows after `since`, and returns them.
 fn goes_on(
     cluster: &Cluster,
     application: &Visitor,
@@ -235,7 +235,7 @@ fn client(seconds: u32) -> Command {
     command
 }
 
-/// What the application does: a row, and which database took it as which number.
+/// Inserts one row. Returns the name of the database that took it, and the row's id.
 fn write() -> Result<String, String> {
     let output = client(10).args(["-e", WRITE]).output().map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

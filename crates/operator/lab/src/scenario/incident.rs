@@ -30,7 +30,7 @@ pub(super) const ALL: [Scenario; 13] = [
     proxy::LIMIT,
 ];
 
-/// The virtual router of one node. It tells changes within half a second.
+/// The keepalived.conf of one node. A failover takes less than half a second.
 fn vrrp(number: usize, priority: u8, lines: &str) -> String {
     format!(
         "global_defs {{
@@ -59,7 +59,7 @@ fn pair(subjects: [&Subject; 2], files: [String; 2]) -> Result<Cluster, LabError
     Ok(cluster)
 }
 
-/// Two nodes of which the first one is MASTER, and the second one knows it.
+/// Two nodes. The first is MASTER, and the second receives its adverts.
 fn healthy(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     let cluster = pair(subjects, [vrrp(1, 150, ""), vrrp(2, 100, "")])?;
     settled(&cluster)?;

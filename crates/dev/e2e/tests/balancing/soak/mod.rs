@@ -30,7 +30,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     if duration().is_zero() { Vec::new() } else { vec![scenario] }
 }
 
-/// How long a run was asked to be; zero: there is none.
+/// The requested length of the soak test. Zero disables it.
 pub(crate) fn duration() -> Duration {
     Duration::from_secs(number("STANDFAST_SOAK").unwrap_or(0))
 }
@@ -84,9 +84,9 @@ struct Run<'a> {
     play: &'a mut Play,
     dice: Dice,
     model: Model,
-    /// Counts the files that were written.
+    /// The number of configuration files written so far.
     version: usize,
-    /// By machine.
+    /// Indexed by machine.
     servers: [Option<Tcp>; MACHINES + 1],
 }
 
@@ -116,7 +116,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Does one thing, and says what.
+    /// Injects one random fault and describes it.
     fn disturb(&mut self, may_kill: bool) -> String {
         match self.dice.below(if may_kill { 20 } else { 17 }) {
             0..=5 => {
@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
         let (before, victim) = (deaths(), self.await_balancer());
         kill(Pid::from_raw(victim), Signal::SIGKILL).expect("kill");
         self.play.until("the daemon sees it", || (deaths() > before).then_some(()));
-        // One that dies again and again is started after a pause of up to a minute, or at a reload.
+        // A balancer that keeps dying is restarted after a delay of up to a minute, or at a reload.
         if before > 2 {
             self.play.farm().daemon().reload();
         }
@@ -172,13 +172,13 @@ impl<'a> Run<'a> {
         self.play.until("a balancer", || self.play.farm().daemon().roles().into_iter().find(is_it))
     }
 
-    /// Waits until the last file is in force.
+    /// Waits until the latest configuration is active.
     fn await_file(&self) {
         let end = format!(":{STEADY} -m -w {}", self.version);
         self.play.table_until(&end, |lines| lines.iter().any(|line| line.ends_with(&end)));
     }
 
-    /// Waits until the balancer has the last file and takes orders.
+    /// Waits until the balancer has the latest configuration and accepts commands.
     fn await_answers(&self) {
         self.await_file();
         self.play.until("the balancer answers", || self.play.try_command("server list"));
@@ -204,7 +204,7 @@ impl<'a> Run<'a> {
         command
     }
 
-    /// Somebody else changes the table.
+    /// Changes the table with ipvsadm, behind the daemon's back.
     fn meddle(&mut self) -> String {
         let service = format!("-t {VIP}:{}", port(self.dice.below(SERVICES)));
         let server = format!("{service} -r {}:80", address(self.dice.below(MACHINES)));
@@ -213,7 +213,7 @@ impl<'a> Run<'a> {
             1 => format!("ipvsadm -d {server}"),
             _ => format!("ipvsadm -e {server} -m -w 99"),
         };
-        // It need not be there at this moment.
+        // The command fails if the entry does not exist at the moment.
         let _ = self.play.farm().director().command(&command);
         command
     }
@@ -234,7 +234,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The machine that answers a request.
+    /// Sends a request and returns the machine that responded.
     fn ask(&self, port: usize) -> Option<usize> {
         let mut stream = connect(self.play, port).ok()?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;

@@ -7,20 +7,20 @@ use lab::farm::VIP;
 use crate::balancing::cases::{real, server};
 use crate::balancing::play::GLOBAL;
 
-/// Machines that serve; one more is the sorry server.
+/// The number of real server machines, excluding the sorry server's.
 pub(super) const MACHINES: usize = 3;
 
-/// Virtual servers that change; they have the ports from 81 on.
+/// The number of virtual servers that change. Their ports start at 81.
 pub(super) const SERVICES: usize = 3;
 
 /// The port of the virtual server that no step touches, and of its real server.
 pub(super) const STEADY: u16 = 7;
 
-/// How the web server of a machine is.
+/// The state of a machine's web server.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Health {
     Good,
-    /// It answers with 503.
+    /// It responds with 503.
     Sick,
     /// Its port is closed.
     Dead,
@@ -33,7 +33,7 @@ enum Check {
     Http,
 }
 
-/// What an operator has said of a real server.
+/// An operator's override of a real server.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Order {
     Disable,
@@ -81,7 +81,7 @@ pub(super) struct Service {
     sorry: bool,
     inhibit: bool,
     alpha: bool,
-    /// By machine; never none at all.
+    /// Indexed by machine. At least one is present.
     pub(super) members: [Option<Member>; MACHINES],
 }
 
@@ -155,11 +155,11 @@ impl Service {
     }
 }
 
-/// The file and the servers.
+/// The configuration and the state of the servers.
 #[derive(Debug)]
 pub(super) struct Model {
     pub(super) services: [Option<Service>; SERVICES],
-    /// By machine, with the sorry server's.
+    /// Indexed by machine, including the sorry server's.
     pub(super) health: [Health; MACHINES + 1],
 }
 
@@ -169,7 +169,7 @@ impl Model {
         Self { services, health: [Health::Good; MACHINES + 1] }
     }
 
-    /// Changes up to three things of the file.
+    /// Makes up to three changes to the configuration.
     pub(super) fn edit(&mut self, dice: &mut Dice) {
         let before = self.services.clone();
         for _ in 0..=dice.below(3) {
@@ -179,7 +179,7 @@ impl Model {
                 Some(service) => service.edit(dice),
             }
         }
-        // A server that is in both files keeps its order.
+        // A server that is in both files keeps its override.
         for (before, now) in before.iter().zip(&mut self.services) {
             let (Some(before), Some(now)) = (before, now) else { continue };
             for (before, now) in before.members.iter().zip(&mut now.members) {
@@ -190,7 +190,7 @@ impl Model {
         }
     }
 
-    /// Orders end with the daemon.
+    /// Overrides do not survive a restart of the daemon.
     pub(super) fn forget_orders(&mut self) {
         let members = self.services.iter_mut().flatten().flat_map(|it| &mut it.members);
         members.flatten().for_each(|member| member.order = None);
@@ -202,7 +202,7 @@ impl Model {
         all.filter_map(|(place, service)| Some((port(place), service.as_ref()?)))
     }
 
-    /// `version` is the weight of the steady server, so that the table tells which file was read.
+    /// The configuration. `version` is the weight of the steady server, so that the table shows which file is loaded.
     pub(super) fn text(&self, version: usize) -> String {
         let steady = real(&format!("{} {STEADY}", address(0)), &format!("weight {version}"));
         let steady =
@@ -211,7 +211,7 @@ impl Model {
         format!("{GLOBAL}{others}{steady}")
     }
 
-    /// As `ipvsadm -Sn` has it, sorted.
+    /// The expected output of `ipvsadm -Sn`, sorted.
     pub(super) fn table(&self, version: usize) -> Vec<String> {
         let mut lines = vec![
             format!("-A -t {VIP}:{STEADY} -s rr"),

@@ -44,7 +44,7 @@ fn rules_decide_on_the_first_packet() {
             Some(endpoint.connect_with(client_config(), to, "a.example").expect("a name"))
         };
         let from = |host| begin(host, 0).expect("a port");
-        // The second one has the port of a service.
+        // The second client uses a privileged source port.
         let unheard = [from(4), begin(2, 1023).expect("a privileged port")];
         from(2).await.expect("a handshake");
         from(3).await.expect("a handshake after a retry");
@@ -54,7 +54,7 @@ fn rules_decide_on_the_first_packet() {
                 if it.error_code == TransportErrorCode::CONNECTION_REFUSED),
             "{refused}"
         );
-        // They have asked before the others.
+        // These two started first, so they would have a response by now.
         for client in unheard {
             assert!(timeout(Duration::ZERO, client).await.is_err());
         }

@@ -28,7 +28,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(requests_may_run_into_a_short_deadline_again_and_again).standfast_only(),
 ];
 
-/// A client to which no more than `window` bytes may be under way.
+/// A client with a connection flow control window of `window` bytes.
 fn narrow_endpoint(window: u32) -> Endpoint {
     let (mut endpoint, mut config) = (endpoint(), client_config());
     let mut transport = quinn::TransportConfig::default();
@@ -38,7 +38,7 @@ fn narrow_endpoint(window: u32) -> Endpoint {
     endpoint
 }
 
-/// Asks the server.
+/// Requests a large response from the server.
 async fn download(connection: &Connection) -> quinn::RecvStream {
     let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
     let get = [GET[0], GET[1], (":path", "/1"), GET[3]];
@@ -73,7 +73,7 @@ fn a_download_that_is_cut_off_hears_of_it() {
         let connection = connect(&endpoint(), subject.port).await;
         let mut hearing = download(&connection).await;
         hearing.read_chunk(1, true).await.expect("an answer");
-        // Meanwhile the client acknowledges nothing: no more may be on its way to it.
+        // Meanwhile the client acknowledges nothing, so the proxy cannot send more.
         subject.stop_softly();
         assert!(subject.ends());
         timeout(Duration::from_secs(10), connection.closed()).await
@@ -150,7 +150,7 @@ fn responses_that_wait_for_their_turn_are_not_silent() {
         let mut readers = tokio::task::JoinSet::new();
         for _ in 0..16 {
             let mut hearing = download(&connection).await;
-            // A slow client: a round takes five seconds.
+            // A slow client: one round over all streams takes five seconds.
             readers.spawn(async move {
                 while let Ok(Some(_)) = hearing.read_chunk(1024, true).await {
                     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -162,7 +162,7 @@ fn responses_that_wait_for_their_turn_are_not_silent() {
     assert!(ended.is_err(), "one was broken off");
 }
 
-/// Chromium would wait without end.
+/// Chromium would wait forever.
 fn an_upload_is_not_stopped_by_an_early_answer() {
     let times = "timeout client 10s\n  timeout http-keep-alive 1s";
     let subject = start_with("http3-early", &CONFIG.replace("timeout client 10s", times), NOWHERE);
@@ -175,7 +175,7 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
         assert!(hearing.read_to_end(1000).await.expect("an answer").ends_with(b"hello"));
         // More than the windows hold.
         let data = super::frame(0, &[0; 10_000]).repeat(200);
-        // Its connection is not idle, however long that takes.
+        // The connection is not idle, however long the upload takes.
         for piece in data.chunks(50_000) {
             sending.write_all(piece).await.expect("it reads");
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -183,7 +183,7 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
     });
 }
 
-/// curl ends an upload short as soon as it is refused, and reads on.
+/// curl cuts an upload short as soon as it is refused, and continues to read.
 fn a_refusal_outlasts_the_end_of_its_upload() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
@@ -260,13 +260,13 @@ fn a_soft_stop_is_told_during_a_download() {
         let mut control = connection.accept_uni().await.expect("a control stream");
         let mut room = [0; 64];
         control.read(&mut room).await.expect("settings");
-        // The answer has all of the window.
+        // The response uses the whole window.
         let mut hearing = download(&connection).await;
         hearing.read_exact(&mut [0; 1000]).await.expect("its beginning");
         subject.stop_softly();
         assert!((0..10).any(|_| others_hear(subject.port) == 50), "it does not stop");
         hearing.read_to_end(usize::MAX).await.expect("its rest");
-        // The first GOAWAY has the highest number, the last one that of a stream.
+        // The first GOAWAY has the highest possible ID; only the last one names a real stream.
         control.read_exact(&mut room[..6]).await.expect("a GOAWAY");
         assert!(matches!(room[..6], [7, .., 0xff]), "{room:?}");
     });
@@ -288,7 +288,7 @@ fn requests_may_run_into_a_short_deadline_again_and_again() {
                     sending.write_all(&head("POST", "/body")).await.expect("it may stay");
                     streams.push((sending, hearing));
                 }
-                // When this one is answered, the others have arrived.
+                // Once this request has a response, the others have arrived.
                 let (mut sending, mut hearing) = connection.open_bi().await.expect("it may stay");
                 sending.write_all(&head("GET", "/")).await.expect("it may stay");
                 sending.finish().expect("it may stay");

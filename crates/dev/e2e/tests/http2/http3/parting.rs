@@ -20,7 +20,7 @@ pub(crate) const CASES: &[Case] = &[
         .needs_root(),
 ];
 
-/// A connection that has had an answer, and the proxy's control stream behind its settings.
+/// Returns a connection that has served one request, and the proxy's control stream after its SETTINGS.
 async fn used(port: u16) -> (Connection, RecvStream) {
     let connection = connect(&endpoint(), port).await;
     let mut control = connection.accept_uni().await.expect("a control stream");
@@ -58,7 +58,7 @@ fn a_post_that_crosses_a_reload_is_served() {
     let subject = start_with("idle-reload", &format!("global\n  master-worker{CONFIG}"), NOWHERE);
     run(async {
         let (connection, mut control) = used(subject.port).await;
-        // Any client that has spoken within a second may stay.
+        // A client that was active within the last second would keep its connection.
         sleep(Duration::from_millis(1300)).await;
         subject.reload("frontend fe", "frontend fe\n  tcp-request session set-var(sess.a) int(1)");
         cross(&connection, &mut control).await;
@@ -75,7 +75,7 @@ fn a_request_outlasts_the_listener_of_a_process_with_another_user() {
             let (connection, mut control) = used(subject.port).await;
             let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
             sending.write_all(&fields(&POST)).await.expect("it reads");
-            // The proxy has the head above once it has answered a later request.
+            // Once a later request has a response, the proxy has received the head above.
             post(&connection).await;
             match global == renewing {
                 true => subject.reload("retries 0", "retries 1"),

@@ -21,7 +21,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(a_secret_that_a_reload_brings_counts).standfast_only(),
 ];
 
-/// A socket for one port of the proxy.
+/// A UDP socket that is connected to a port of the proxy.
 fn socket_to(port: u16, patience: Duration) -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.connect((Ipv4Addr::LOCALHOST, port)).expect("an address");
@@ -29,7 +29,7 @@ fn socket_to(port: u16, patience: Duration) -> UdpSocket {
     socket
 }
 
-/// What a client sends after its handshake with the process at this port, as far as others can read it.
+/// Builds a short-header packet with a connection ID that the process at this port has issued.
 async fn datagram_of_client(port: u16) -> Vec<u8> {
     let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = relay.local_addr().expect("its address");
@@ -39,12 +39,12 @@ async fn datagram_of_client(port: u16) -> Vec<u8> {
     let socket = socket_to(port, Duration::from_secs(10));
     socket.send(&room[..length]).expect("it listens");
     socket.recv(&mut room).expect("an answer");
-    // Behind the client's number for the connection stands that of the server, each with its length.
+    // The server's connection ID follows the client's. Each is preceded by its length.
     let at = 6 + usize::from(room[5]);
     [&[0x40], &room[at + 1..][..usize::from(room[at])], &[0; 60]].concat()
 }
 
-/// Until it listens no more.
+/// Starts a soft stop and waits until the proxy no longer listens.
 fn stop(old: &Subject) {
     old.stop_softly();
     let has_stopped = (0..1000).any(|_| {
@@ -55,7 +55,7 @@ fn stop(old: &Subject) {
 }
 
 fn who_goes_leaves_the_clients_of_his_successor_alone() {
-    // Only a process that has changed its user goes on reading what is for all.
+    // Only a process that has changed its user continues to read the shared socket.
     let config = format!("global\n  nbthread 1\n  uid 65534\n  cluster-secret same{CONFIG}");
     let [old, new] = ["resets-old", "resets-new"].map(|name| start_with(name, &config, NOWHERE));
     run(async {
@@ -65,7 +65,7 @@ fn who_goes_leaves_the_clients_of_his_successor_alone() {
             socket.send(&datagram).and_then(|_| socket.recv(&mut [0; 2000])).is_ok()
         };
         assert!((0..100).any(|_| is_reset()), "who listens tells of connections that are gone");
-        // A request keeps the process.
+        // An open request keeps the process running.
         let connection = connect(&endpoint(), old.port).await;
         let (mut sending, _hearing) = connection.open_bi().await.expect("a stream");
         sending.write_all(&fields(&POST)).await.expect("it reads");
@@ -75,7 +75,7 @@ fn who_goes_leaves_the_clients_of_his_successor_alone() {
     });
 }
 
-/// Until it is connected, such a socket gets datagrams of anybody.
+/// Until it is connected, a connection's own socket receives datagrams from any client.
 fn the_socket_that_a_connection_keeps_resets_no_other() {
     let config = format!("global\n  nbthread 1\n  cluster-secret same{CONFIG}");
     let [old, new] = ["parted-old", "parted-new"].map(|name| start_with(name, &config, NOWHERE));
@@ -127,10 +127,10 @@ fn a_secret_that_a_reload_brings_counts() {
     let config = format!("global\n  master-worker\n  nbthread 1\n  cluster-secret first{CONFIG}");
     let reloaded = start_with("secret-reloaded", &config, NOWHERE);
     let started = start_with("secret-started", &config.replace("first", "second"), NOWHERE);
-    // Of a connection that neither of them has.
+    // A packet of a connection that neither process has.
     let other = start_with("secret-other", &config.replace("first", "second"), NOWHERE);
     let datagram = run(datagram_of_client(other.port));
-    // Its worker serves by now.
+    // Wait until the worker is serving.
     run(datagram_of_client(reloaded.port));
     reloaded.reload("cluster-secret first", "cluster-secret second");
     let tokens = [&started, &reloaded].map(|subject| {

@@ -63,10 +63,10 @@ pub(super) const SCRIPT: Scenario = Scenario {
     ],
 };
 
-/// How far the clock of n1 is ahead of that of the others: where libfaketime looks.
+/// The file from which libfaketime reads the clock offset of n1.
 const OFFSET: &str = "/etc/faketimerc";
 
-/// Gives n1 a wall clock of its own, which can be set without harm to the machine under the laboratory.
+/// Gives n1 a fake wall clock, which can be set without affecting the real machine.
 fn own_clock(cluster: &Cluster) -> Result<(), LabError> {
     let folders =
         ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib", "/usr/lib64"];
@@ -77,7 +77,7 @@ fn own_clock(cluster: &Cluster) -> Result<(), LabError> {
     cluster.lab().write(1, "/etc/ld.so.preload", &format!("{library}\n"))
 }
 
-/// A daemon that looks at the file again and again, and keeps the kernel's other clocks.
+/// Makes a daemon reread the offset on every call, and keep the real monotonic clocks.
 fn watches_clock(subject: &Subject) -> Subject {
     let names = ["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC"];
     let environment = names.map(|name| (name.to_owned(), "1".to_owned())).to_vec();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Answer, Scenario, healthy, pair, vrrp};
 use crate::demo::VIP;
 
-/// What distributions write into their examples, without a word about VRRP.
+/// A distribution's typical example rules, which do not mention VRRP.
 const RULES: &str = "table inet filter {
     chain input {
         type filter hook input priority 0; policy drop;
@@ -64,7 +64,7 @@ pub(super) const FIREWALL: Scenario = Scenario {
     ],
 };
 
-/// VRRPv2, which knows passwords and whole seconds.
+/// A VRRPv2 instance, because only version 2 has passwords. Its intervals are whole seconds.
 fn with_password(number: usize, priority: u8, password: &str) -> String {
     let lines = format!(
         "    authentication {{\n        auth_type PASS\n        auth_pass {password}\n    }}\n"
@@ -119,7 +119,7 @@ pub(super) const PRIORITIES: Scenario = Scenario {
     ],
 };
 
-/// A program that lives on, as a network manager does, and takes the address away six times.
+/// One long-running process, like a network manager, that removes the address six times.
 const MANAGER: &str = "for i in 1 2 3 4 5 6; do
     echo address delete 198.51.100.100/24 dev eth0
     sleep 0.1

@@ -12,7 +12,7 @@ use crate::subject::Subject;
 use crate::visitor::Browser;
 use crate::{LabError, demo};
 
-/// A certificate for www.example.com that was good in 2024 only, with its key.
+/// A certificate for www.example.com that was valid only in 2024, with its key.
 const EXPIRED: &str = include_str!("expired.pem");
 const CERTIFICATE: &str = "/etc/haproxy/site.pem";
 
@@ -46,7 +46,7 @@ fn pair(subjects: [&Subject; 2], proxy: &str, server: &str) -> Result<Cluster, L
     Ok(cluster)
 }
 
-/// The client asks n1 for some pages, and does not get them.
+/// Requests some pages from n1 and checks that all requests fail.
 fn ask(cluster: &Cluster) -> Result<(), LabError> {
     let pages = cluster.lab().client().run(|| {
         let mut browser = Browser::new(([198, 51, 100, 1], 80).into());
@@ -60,7 +60,7 @@ fn ask(cluster: &Cluster) -> Result<(), LabError> {
     }
 }
 
-/// Clients that ask as long as the laboratory lives.
+/// Clients that send requests until the lab stops.
 const GO_ON: &str = "for i in 1 2 3 4; do
     while :; do curl -s -m 2 http://198.51.100.1/; done >/dev/null 2>&1 </dev/null &
 done";
@@ -126,7 +126,7 @@ pub(super) const CERTIFICATES: Scenario = Scenario {
         Answer { node: 1, command: "explain web", says: &["refuse the certificate", "expired"] },
         Answer {
             node: 1,
-            // The proxy has told it at its start.
+            // The proxy logged it at startup.
             command: "timeline --since 1h",
             says: &["site.pem", "the certificate has expired", "renew it"],
         },
@@ -164,7 +164,7 @@ pub(super) const BEHIND: Scenario = Scenario {
     ],
 };
 
-/// A limit that somebody forgot.
+/// A limit on open files that is far too low.
 const DESCRIPTORS: usize = 64;
 
 pub(super) const FULL: Scenario = Scenario {
@@ -172,10 +172,10 @@ pub(super) const FULL: Scenario = Scenario {
     about: "n1 has a proxy with a limit of 64 open files, and many clients.",
     build: |subjects| pair(subjects, PROXY, demo::WEB),
     play: |cluster, narrator| {
-        // As a unit file without LimitNOFILE= may do it, with fewer clients.
+        // The effect of a unit file without LimitNOFILE=, scaled down to fewer clients.
         for worker in cluster.program(1, "haproxy")?.roles() {
             let limit = format!("--nofile={DESCRIPTORS}:{DESCRIPTORS}");
-            // On the machine itself the process has another number.
+            // Run outside the machine, where this pid is valid.
             let set = Command::new("prlimit").args(["--pid", &worker.to_string(), &limit]).status();
             set.map_err(|source| LabError::Io { what: "run prlimit".into(), source })?;
         }
@@ -210,16 +210,16 @@ pub(super) const LIMIT: Scenario = Scenario {
     ],
 };
 
-/// Clients that begin a request and do not end it.
+/// Opens many connections that each send an incomplete request.
 fn crowd(cluster: &Cluster) {
     cluster.lab().client().run(|| {
         for _ in 0..2 * DESCRIPTORS {
             let address = ([198, 51, 100, 1], 80).into();
             let made = TcpStream::connect_timeout(&address, Duration::from_secs(1));
-            // The queue of the system is full too.
+            // The listen backlog is full too.
             let Ok(mut client) = made else { break };
             let _ = client.write_all(b"GET / HTTP/1.1\r\n");
-            // They wait until the laboratory ends.
+            // Keep the connection open until the lab stops.
             std::mem::forget(client);
         }
     });
