@@ -15,7 +15,7 @@ use netlink::ipvs::{Ipvs, IpvsKernel, Protocol, ServiceKey};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::cost::{cpu_time, pss};
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::table::{seconds, worst};
 
 /// The machine is emulated, so 40,000 netlink requests take long.
@@ -40,30 +40,30 @@ pub(crate) fn four_thousand(subject: &Subject) -> Result<Vec<f64>, LabError> {
 /// Measures the time from the start until the table is complete, the time from SIGHUP until one changed weight is in
 /// the kernel, and the memory per real server above the baseline.
 fn large(subject: &Subject, count: usize) -> Result<Vec<f64>, LabError> {
-    let little = memory(subject)?;
+    let baseline = memory(subject)?;
     let mut farm = Farm::director_only()?;
     let mut kernel = open(&farm)?;
     let last = farm.start(subject, &config(count, 1), &["-C"])?.started();
     wait(&mut kernel, count, 1)?;
     // The last destination exists, but others may still be missing. The time for counting them is not the program's.
-    let begin = Instant::now();
+    let start = Instant::now();
     let mut at = farm.now();
     while destinations(&farm) < count * REALS {
-        if begin.elapsed() > LIMIT {
-            return Err(late("the whole table"));
+        if start.elapsed() > LIMIT {
+            return Err(timed_out("the whole table"));
         }
         thread::sleep(PAUSE);
         at = farm.now();
     }
     let started = seconds(at - last);
     // Wait for the end of the startup work, as for the baseline.
-    settle(&farm)?;
+    wait_idle(&farm)?;
     let used: f64 = farm.daemon().tree().into_iter().map(pss).sum();
-    let begin = Instant::now();
+    let start = Instant::now();
     farm.reload(&config(count, 7))?;
     wait(&mut kernel, count, 7)?;
-    let reloaded = seconds(begin.elapsed());
-    Ok(vec![started, reloaded, (used - little) / (count * REALS) as f64])
+    let reloaded = seconds(start.elapsed());
+    Ok(vec![started, reloaded, (used - baseline) / (count * REALS) as f64])
 }
 
 /// The baseline: the memory for one virtual server.
@@ -72,7 +72,7 @@ fn memory(subject: &Subject) -> Result<f64, LabError> {
     let mut kernel = open(&farm)?;
     farm.start(subject, &config(1, 1), &["-C"])?;
     wait(&mut kernel, 1, 1)?;
-    settle(&farm)?;
+    wait_idle(&farm)?;
     Ok(farm.daemon().tree().into_iter().map(pss).sum())
 }
 
@@ -107,34 +107,34 @@ fn service(number: usize) -> SocketAddr {
 
 fn open(farm: &Farm) -> Result<Ipvs, LabError> {
     let kernel = farm.director().run(Ipvs::open);
-    kernel.map_err(|error| LabError::Gone(format!("IPVS in this kernel ({error})")))
+    kernel.map_err(|error| LabError::Missing(format!("IPVS in this kernel ({error})")))
 }
 
 /// Waits until the last destination has this weight.
 fn wait(kernel: &mut Ipvs, count: usize, weight: u32) -> Result<(), LabError> {
     let key = ServiceKey::address(Protocol::Tcp, service(count - 1));
     let wanted = SocketAddr::new(IpAddr::from(Ipv4Addr::new(203, 0, 113, 10)), 80);
-    let begin = Instant::now();
-    while begin.elapsed() < LIMIT {
-        let there = kernel.destinations(&key).unwrap_or_default();
-        if there.iter().any(|it| it.address == wanted && it.destination.weight == weight) {
+    let start = Instant::now();
+    while start.elapsed() < LIMIT {
+        let present = kernel.destinations(&key).unwrap_or_default();
+        if present.iter().any(|it| it.address == wanted && it.destination.weight == weight) {
             return Ok(());
         }
         thread::sleep(PAUSE);
     }
-    Err(late("the last destination"))
+    Err(timed_out("the last destination"))
 }
 
 /// How many destinations there are.
 fn destinations(farm: &Farm) -> usize {
-    farm.glimpse().iter().filter(|line| line.starts_with("->")).count()
+    farm.table_snapshot().iter().filter(|line| line.starts_with("->")).count()
 }
 
 /// Waits until the program uses no more CPU.
-fn settle(farm: &Farm) -> Result<(), LabError> {
+fn wait_idle(farm: &Farm) -> Result<(), LabError> {
     let used = || farm.daemon().tree().into_iter().map(cpu_time).sum::<f64>();
-    let (begin, mut before) = (Instant::now(), used());
-    while begin.elapsed() < LIMIT {
+    let (start, mut before) = (Instant::now(), used());
+    while start.elapsed() < LIMIT {
         thread::sleep(Duration::from_millis(500));
         let now = used();
         if now - before < 0.01 {
@@ -142,7 +142,7 @@ fn settle(farm: &Farm) -> Result<(), LabError> {
         }
         before = now;
     }
-    Err(late("idle after startup"))
+    Err(timed_out("idle after startup"))
 }
 
 /// The number of ports of the checked real servers. Each port has [`HOSTS`] addresses.
@@ -155,8 +155,8 @@ const HOSTS: u16 = 100;
 /// 1,000 checks and the checks per second. At ten seconds it keeps up, so this reports the CPU time per interval and
 /// the delay of checks.
 pub(crate) fn checks(subject: &Subject) -> Result<Vec<f64>, LabError> {
-    let busy = looks(subject, 1, Duration::from_secs(20))?;
-    let easy = looks(subject, 10, Duration::from_secs(30))?;
+    let busy = measure_checks(subject, 1, Duration::from_secs(20))?;
+    let easy = measure_checks(subject, 10, Duration::from_secs(30))?;
     Ok(vec![busy.cpu / busy.count * 1000.0, busy.count / 20.0, easy.cpu / 3.0, easy.late])
 }
 
@@ -168,7 +168,7 @@ struct Probes {
 }
 
 /// Measures the program for `time`, once all checks are running.
-fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, LabError> {
+fn measure_checks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, LabError> {
     let mut farm = Farm::director_only()?;
     farm.director().command("ip route add local 203.0.113.0/24 dev lo")?;
     let mut listeners = Vec::new();
@@ -202,10 +202,10 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, Lab
     let mut seen: HashMap<SocketAddr, Instant> = HashMap::new();
     let all = usize::from(PORTS * HOSTS);
     let mut total = 0;
-    let begin = Instant::now();
+    let start = Instant::now();
     while seen.len() < all || total < 2 * all {
-        if begin.elapsed() > LIMIT {
-            return Err(late("checks of all servers"));
+        if start.elapsed() > LIMIT {
+            return Err(timed_out("checks of all servers"));
         }
         accept(&listeners, |address, at| {
             seen.insert(address, at);
@@ -213,9 +213,9 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, Lab
         });
     }
     let used = || farm.daemon().tree().into_iter().map(cpu_time).sum::<f64>();
-    let (before, begin) = (used(), Instant::now());
+    let (before, start) = (used(), Instant::now());
     let (mut count, mut lateness) = (0.0, Vec::new());
-    while begin.elapsed() < time {
+    while start.elapsed() < time {
         accept(&listeners, |address, at| {
             count += 1.0;
             if let Some(last) = seen.insert(address, at) {
@@ -223,14 +223,14 @@ fn looks(subject: &Subject, interval: u64, time: Duration) -> Result<Probes, Lab
             }
         });
     }
-    let cpu = (used() - before) * seconds(time) / seconds(begin.elapsed());
+    let cpu = (used() - before) * seconds(time) / seconds(start.elapsed());
     lateness.sort_by(f64::total_cmp);
     let common = &lateness[..lateness.len() - lateness.len() / 100];
     Ok(Probes { count, cpu, late: worst(common) })
 }
 
 /// Accepts pending connections, and reports the local address and time of each.
-fn accept(listeners: &[TcpListener], mut told: impl FnMut(SocketAddr, Instant)) {
+fn accept(listeners: &[TcpListener], mut report: impl FnMut(SocketAddr, Instant)) {
     let mut fds: Vec<PollFd<'_>> =
         listeners.iter().map(|it| PollFd::new(it.as_fd(), PollFlags::POLLIN)).collect();
     let _ = poll(&mut fds, PollTimeout::from(50_u8));
@@ -240,7 +240,7 @@ fn accept(listeners: &[TcpListener], mut told: impl FnMut(SocketAddr, Instant)) 
         }
         while let Ok((stream, _)) = listener.accept() {
             if let Ok(address) = stream.local_addr() {
-                told(address, Instant::now());
+                report(address, Instant::now());
             }
         }
     }

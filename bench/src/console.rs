@@ -7,15 +7,15 @@ use lab::cluster::Cluster;
 use lab::subject::Subject;
 use lab::{Lab, LabError};
 
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::proxy::paced;
 use crate::table::{self, Goal, Row, Unit, median, percentile, seconds, worst};
 
 const LIMIT: Duration = Duration::from_secs(15);
 const TIME: Duration = Duration::from_secs(10);
 /// Requests per second to the API and to the proxy.
-const ASKED: f64 = 1000.0;
-const SERVED: f64 = 1000.0;
+const API_RATE: f64 = 1000.0;
+const PROXY_RATE: f64 = 1000.0;
 const API: u16 = 9112;
 const FRONT: u16 = 8080;
 const INTERVAL: f64 = 0.01;
@@ -31,9 +31,9 @@ const ROWS: [Row; 4] = [
 pub(crate) fn run() -> bool {
     table::head("quiet", "asked");
     match measure() {
-        Ok([quiet, asked]) => {
-            for ((row, quiet), asked) in ROWS.iter().zip(quiet).zip(asked) {
-                table::line(row, Some(quiet), Some(asked));
+        Ok([quiet, loaded]) => {
+            for ((row, quiet), loaded) in ROWS.iter().zip(quiet).zip(loaded) {
+                table::line(row, Some(quiet), Some(loaded));
             }
             true
         }
@@ -46,7 +46,7 @@ pub(crate) fn run() -> bool {
 
 /// Measures a master and a proxy on one node, first without and then with API clients.
 fn measure() -> Result<[[f64; 4]; 2], LabError> {
-    let vrrp = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
+    let vrrp = Subject::standfast().ok_or_else(|| LabError::Missing("standfast".to_owned()))?;
     let proxy = vrrp.proxy()?;
     let mut cluster = Cluster::build(1, &[&vrrp, &proxy], false)?;
     let config = format!(
@@ -63,29 +63,31 @@ fn measure() -> Result<[[f64; 4]; 2], LabError> {
     cluster.start(1, &proxy, &config)?;
     let lab = cluster.lab();
     lab.wait_advert(1, lab.now(), LIMIT, |it| it.priority == 150)
-        .ok_or_else(|| late("n1 becomes master"))?;
+        .ok_or_else(|| timed_out("n1 becomes master"))?;
     // Warm up: the first requests start processes and fill caches.
-    lab.node(1).run(|| send(API, "/v1/status", ASKED, Duration::from_secs(1)))?;
+    lab.node(1).run(|| send(API, "/v1/status", API_RATE, Duration::from_secs(1)))?;
     Ok([observe(lab, false)?, observe(lab, true)?])
 }
 
-fn observe(lab: &Lab, asked: bool) -> Result<[f64; 4], LabError> {
-    let begin = lab.now();
+fn observe(lab: &Lab, with_api_load: bool) -> Result<[f64; 4], LabError> {
+    let start = lab.now();
     let times = lab.node(1).run(move || {
         std::thread::scope(|scope| {
-            let api = asked.then(|| scope.spawn(|| send(API, "/v1/status", ASKED, TIME)));
-            let times = send(FRONT, "/", SERVED, TIME);
+            let api =
+                with_api_load.then(|| scope.spawn(|| send(API, "/v1/status", API_RATE, TIME)));
+            let times = send(FRONT, "/", PROXY_RATE, TIME);
             if let Some(api) = api {
-                let answers = api.join().unwrap_or_else(|_| Err(late("clients of the API")))?;
-                let rate = answers.len() as f64 / seconds(TIME);
-                if rate < ASKED * 0.95 {
+                let responses =
+                    api.join().unwrap_or_else(|_| Err(timed_out("clients of the API")))?;
+                let rate = responses.len() as f64 / seconds(TIME);
+                if rate < API_RATE * 0.95 {
                     eprintln!("bench: the API served only {rate:.0} requests per second");
                 }
             }
             times
         })
     })?;
-    let sent = lab.adverts(1, begin);
+    let sent = lab.adverts(1, start);
     let lateness: Vec<f64> = sent
         .windows(2)
         .map(|pair| (seconds(pair[1].0.saturating_sub(pair[0].0)) - INTERVAL).max(0.0))

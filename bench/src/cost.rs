@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use lab::subject::Subject;
 use lab::{Lab, LabError, Plan};
 
-use crate::outage::{config, late, usual};
+use crate::outage::{config, timed_out, usual};
 use crate::table::{median, seconds, worst};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ pub(crate) fn cpu(subject: &Subject) -> Result<Vec<f64>, LabError> {
             let held = changes.iter().filter(|it| it.node == "n1" && it.added && it.at > started);
             (held.count() >= 255).then_some(())
         })
-        .ok_or_else(|| late("255 masters"))?;
+        .ok_or_else(|| timed_out("255 masters"))?;
     run_for(&lab, Duration::from_secs(7))?;
     Ok(vec![cpu_of_pair(&lab, Duration::from_secs(10))?])
 }
@@ -60,16 +60,18 @@ pub(crate) fn usual_cpu(subject: &Subject) -> Result<Vec<f64>, LabError> {
 fn cpu_of_pair(lab: &Lab, time: Duration) -> Result<f64, LabError> {
     let used =
         || -> f64 { [1, 2].iter().flat_map(|node| lab.daemon(*node).tree()).map(cpu_time).sum() };
-    let (before, begin) = (used(), Instant::now());
+    let (before, start) = (used(), Instant::now());
     run_for(lab, time)?;
-    let share = seconds(time) / seconds(begin.elapsed());
+    let share = seconds(time) / seconds(start.elapsed());
     Ok((used() - before) * share)
 }
 
 /// Waits until an advertisement was captured that is `time` later than now.
 fn run_for(lab: &Lab, time: Duration) -> Result<(), LabError> {
     let end = lab.now() + time;
-    lab.wait_advert(1, end, time + LIMIT, |_| true).map(drop).ok_or_else(|| late("advertisements"))
+    lab.wait_advert(1, end, time + LIMIT, |_| true)
+        .map(drop)
+        .ok_or_else(|| timed_out("advertisements"))
 }
 
 /// CPU time of a process with all its threads, in seconds.
@@ -92,7 +94,7 @@ pub(crate) fn memory(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let mut lab = Lab::build(Plan { nodes: 1, links: 1 })?;
     let started = lab.start_with(1, subject, &config(150), &[])?.started();
     lab.wait_advert(1, started, LIMIT, |it| it.priority == 150)
-        .ok_or_else(|| late("n1 becomes master"))?;
+        .ok_or_else(|| timed_out("n1 becomes master"))?;
     // Pages count less while another program maps them too, so take the largest of several samples.
     let mut samples = Vec::new();
     for _ in 0..5 {
@@ -141,9 +143,9 @@ pub(crate) fn config_test(subject: &Subject) -> Result<Vec<f64>, LabError> {
     );
     let mut times = Vec::new();
     for _ in 0..3 {
-        let begin = Instant::now();
-        lab.node(1).feed(&["bash", "-c", &line], "")?;
-        times.push(seconds(begin.elapsed()));
+        let start = Instant::now();
+        lab.node(1).run_with_input(&["bash", "-c", &line], "")?;
+        times.push(seconds(start.elapsed()));
     }
     Ok(vec![median(&times)])
 }

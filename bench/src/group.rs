@@ -39,7 +39,7 @@ pub(crate) fn run() -> bool {
 }
 
 fn measure(backends: usize) -> Result<[f64; 4], LabError> {
-    let daemon = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
+    let daemon = Subject::standfast().ok_or_else(|| LabError::Missing("standfast".to_owned()))?;
     let proxy = daemon.proxy()?;
     let mut cluster = Cluster::build(NODES, &[&daemon, &proxy], false)?;
     let mut config =

@@ -24,7 +24,7 @@ const HANDOVERS: usize = 20;
 /// The numbers of long connections, unless the command line names others.
 const SIZES: [usize; 2] = [1_000, 10_000];
 /// The time between two requests on all long connections together.
-const PACE: Duration = Duration::from_micros(500);
+const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
 /// Clients that open a connection for each request, and the time that each waits between requests.
 const NEW_CLIENTS: usize = 4;
 const NEW_PAUSE: Duration = Duration::from_millis(10);
@@ -35,8 +35,8 @@ const MARGIN: Duration = Duration::from_millis(500);
 /// Connections that are opened at the same time.
 const BATCH: usize = 50;
 
-/// Long connections of each proxy process, which has its own server process. They fit a limit of 20,000 open files, also
-/// while the server still has the connections that a handover broke.
+/// Long connections of each proxy process, which has its own server process. They fit a limit of 20,000 open files,
+/// even while the server still has the connections that a handover broke.
 const PER_PROXY: usize = 5_000;
 
 /// The argument that makes this program a server, on n3. Its port follows.
@@ -183,9 +183,9 @@ fn build(subject: &Subject, size: usize) -> Result<Cluster, LabError> {
     }
     for port in ports(size) {
         let server = Subject {
-            called: format!("{port}/server"),
+            process_name: format!("{port}/server"),
             arguments: vec![SERVER_COMMAND.to_owned(), port.to_string()],
-            ready: Ready::Answer((SERVER, port).into()),
+            ready: Ready::Listening((SERVER, port).into()),
             ..server.clone()
         };
         cluster.start(3, &server, "")?;
@@ -221,10 +221,10 @@ fn start_proxies(
     for port in ports(size) {
         let file = format!("/etc/haproxy/{port}.cfg");
         let proxy = Subject {
-            called: format!("{port}/haproxy"),
+            process_name: format!("{port}/haproxy"),
             arguments: vec!["-db".to_owned(), "-f".to_owned(), file.clone()],
             config: file,
-            ready: Ready::Answer((Ipv4Addr::LOCALHOST, port).into()),
+            ready: Ready::Listening((Ipv4Addr::LOCALHOST, port).into()),
             ..subject.proxy()?
         };
         let config = format!(
@@ -310,10 +310,11 @@ fn keep_busy(
     streams: Vec<Option<TcpStream>>,
     end: &Arc<OnceLock<Instant>>,
 ) -> JoinSet<Option<TcpStream>> {
-    let (start, period) = (Instant::now(), PACE * streams.len() as u32);
+    let (start, period) = (Instant::now(), REQUEST_INTERVAL * streams.len() as u32);
     let mut tasks = JoinSet::new();
     for (mut stream, index) in streams.into_iter().zip(0..) {
-        let (tally, end, mut due) = (Arc::clone(tally), Arc::clone(end), start + PACE * index);
+        let (tally, end, mut due) =
+            (Arc::clone(tally), Arc::clone(end), start + REQUEST_INTERVAL * index);
         let repeat = async move {
             loop {
                 sleep_until(due).await;

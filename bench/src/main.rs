@@ -20,19 +20,19 @@ use lab::subject::Subject;
 use crate::table::{Goal, Row, Unit};
 
 /// A benchmark that yields one number for each of its `rows`.
-struct Measure {
+struct Benchmark {
     name: &'static str,
     rows: &'static [Row],
     run: fn(&Subject) -> Result<Vec<f64>, LabError>,
 }
 
-const MEASURES: &[Measure] = &[
-    Measure {
+const BENCHMARKS: &[Benchmark] = &[
+    Benchmark {
         name: "stop",
         rows: &[Row::new("planned stop: outage", Unit::Time, Goal::Below(0.005))],
         run: outage::planned_stop,
     },
-    Measure {
+    Benchmark {
         name: "cable",
         rows: &[
             Row::new("cable, fast_takeover on: median", Unit::Time, Goal::Below(0.2)),
@@ -40,7 +40,7 @@ const MEASURES: &[Measure] = &[
         ],
         run: outage::cable,
     },
-    Measure {
+    Benchmark {
         name: "kill",
         rows: &[
             Row::new("kill -9 of VRRP: lost packets", Unit::Count, Goal::Below(0.0)),
@@ -48,7 +48,7 @@ const MEASURES: &[Measure] = &[
         ],
         run: outage::kill,
     },
-    Measure {
+    Benchmark {
         name: "takeover",
         rows: &[
             Row::new("takeover, 10 ms adverts: median", Unit::Time, Goal::Below(0.003)),
@@ -56,7 +56,7 @@ const MEASURES: &[Measure] = &[
         ],
         run: takeover::idle,
     },
-    Measure {
+    Benchmark {
         name: "busy",
         rows: &[
             Row::new("takeover, cores busy: median", Unit::Time, Goal::Below(0.003)),
@@ -64,12 +64,12 @@ const MEASURES: &[Measure] = &[
         ],
         run: takeover::busy,
     },
-    Measure {
+    Benchmark {
         name: "instances",
         rows: &[Row::new("1,000 instances: last VIP late by", Unit::Time, Goal::Below(0.3))],
         run: scale::instances,
     },
-    Measure {
+    Benchmark {
         name: "addresses",
         rows: &[
             Row::new("5,000 VIPs, IPv4, twenty links", Unit::Time, Goal::Ratio(0.5)),
@@ -77,22 +77,22 @@ const MEASURES: &[Measure] = &[
         ],
         run: scale::addresses,
     },
-    Measure {
+    Benchmark {
         name: "cpu",
         rows: &[Row::new("CPU, 255 x 10 adverts/s, 10 s", Unit::Time, Goal::Ratio(0.7))],
         run: cost::cpu,
     },
-    Measure {
+    Benchmark {
         name: "usual",
         rows: &[Row::new("CPU, 1 advert/s, 20 s", Unit::Time, Goal::Ratio(1.0))],
         run: cost::usual_cpu,
     },
-    Measure {
+    Benchmark {
         name: "memory",
         rows: &[Row::new("memory (PSS), one instance", Unit::Bytes, Goal::Below(8e6))],
         run: cost::memory,
     },
-    Measure {
+    Benchmark {
         name: "test",
         rows: &[Row::new("-t on 5,000 x 10 servers", Unit::Time, Goal::Ratio(1.0))],
         run: cost::config_test,
@@ -100,8 +100,8 @@ const MEASURES: &[Measure] = &[
 ];
 
 /// The benchmarks of the `balancing` argument, which need a kernel with IPVS.
-const BALANCING: &[Measure] = &[
-    Measure {
+const BALANCING: &[Benchmark] = &[
+    Benchmark {
         name: "1000",
         rows: &[
             Row::new("1,000 x 10: start to full table", Unit::Time, Goal::Ratio(0.5)),
@@ -110,7 +110,7 @@ const BALANCING: &[Measure] = &[
         ],
         run: balancing::thousand,
     },
-    Measure {
+    Benchmark {
         name: "4000",
         rows: &[
             Row::new("4,000 x 10: start to full table", Unit::Time, Goal::Ratio(0.5)),
@@ -119,7 +119,7 @@ const BALANCING: &[Measure] = &[
         ],
         run: balancing::four_thousand,
     },
-    Measure {
+    Benchmark {
         name: "checks",
         rows: &[
             Row::new("CPU, 1,000 TCP checks, saturated", Unit::Time, Goal::Ratio(1.0)),
@@ -159,18 +159,18 @@ fn main() -> ExitCode {
     if wanted.first().is_some_and(|word| word == "batch") {
         return if scale::batch() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    let measures = if wanted.first().is_some_and(|word| word == "balancing") {
+    let benchmarks = if wanted.first().is_some_and(|word| word == "balancing") {
         wanted.remove(0);
         BALANCING
     } else {
-        MEASURES
+        BENCHMARKS
     };
-    let chosen: Vec<&Measure> = measures
+    let chosen: Vec<&Benchmark> = benchmarks
         .iter()
         .filter(|it| wanted.is_empty() || wanted.iter().any(|word| it.name.starts_with(word)))
         .collect();
     if chosen.is_empty() {
-        let names: Vec<&str> = measures.iter().map(|it| it.name).collect();
+        let names: Vec<&str> = benchmarks.iter().map(|it| it.name).collect();
         eprintln!("bench: choose from {}", names.join(", "));
         return ExitCode::FAILURE;
     }
@@ -182,17 +182,17 @@ fn main() -> ExitCode {
     }
     table::head("keepalived", "standfast");
     let mut failed = false;
-    for measure in chosen {
+    for benchmark in chosen {
         let mut values = Vec::new();
         for subject in &subjects {
-            let result = subject.as_ref().map(|subject| (measure.run)(subject)).transpose();
+            let result = subject.as_ref().map(|subject| (benchmark.run)(subject)).transpose();
             values.push(result.unwrap_or_else(|error| {
-                eprintln!("bench: {}: {error}", measure.name);
+                eprintln!("bench: {}: {error}", benchmark.name);
                 failed = true;
                 None
             }));
         }
-        for (index, row) in measure.rows.iter().enumerate() {
+        for (index, row) in benchmark.rows.iter().enumerate() {
             let value =
                 |column: usize| values[column].as_ref().and_then(|it| it.get(index)).copied();
             table::line(row, value(0), value(1));

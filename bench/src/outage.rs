@@ -18,9 +18,9 @@ const PULLS: usize = 50;
 const TIME_BUDGET: Duration = Duration::from_secs(240);
 const LIMIT: Duration = Duration::from_secs(15);
 /// 4,000 pings per second.
-const PACE: Duration = Duration::from_micros(250);
+const FINE_INTERVAL: Duration = Duration::from_micros(250);
 /// A longer interval, for outages of tenths of a second.
-const METER: Duration = Duration::from_millis(1);
+const COARSE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Version 3, an advertisement a second.
 pub(crate) fn config(priority: u8) -> String {
@@ -30,8 +30,8 @@ pub(crate) fn config(priority: u8) -> String {
     )
 }
 
-pub(crate) fn late(what: &str) -> LabError {
-    LabError::Late { what: what.to_owned(), limit: LIMIT }
+pub(crate) fn timed_out(what: &str) -> LabError {
+    LabError::Timeout { what: what.to_owned(), limit: LIMIT }
 }
 
 fn vip() -> IpAddr {
@@ -44,7 +44,8 @@ fn pair(subject: &Subject) -> Result<Lab, LabError> {
     let started = lab.now();
     lab.start(1, subject, &config(150))?;
     lab.start(2, subject, &config(100))?;
-    lab.wait_address(1, vip(), true, started, LIMIT).ok_or_else(|| late("n1 becomes master"))?;
+    lab.wait_address(1, vip(), true, started, LIMIT)
+        .ok_or_else(|| timed_out("n1 becomes master"))?;
     Ok(lab)
 }
 
@@ -53,19 +54,19 @@ pub(crate) fn planned_stop(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let mut outages = Vec::new();
     for _ in 0..ROUNDS {
         let lab = pair(subject)?;
-        let meter = lab.meter(vip(), PACE)?;
-        meter.wait_answer(lab.now(), LIMIT).ok_or_else(|| late("the VIP answers"))?;
+        let meter = lab.meter(vip(), FINE_INTERVAL)?;
+        meter.wait_reply(lab.now(), LIMIT).ok_or_else(|| timed_out("the VIP replies"))?;
         // Let the meter warm up.
         let settled = lab.now() + Duration::from_millis(500);
-        meter.wait_answer(settled, LIMIT).ok_or_else(|| late("the VIP answers"))?;
+        meter.wait_reply(settled, LIMIT).ok_or_else(|| timed_out("the VIP replies"))?;
         let stopping = lab.now();
-        lab.daemon(1).stop(LIMIT).ok_or_else(|| late("n1 ends"))?;
+        lab.daemon(1).stop(LIMIT).ok_or_else(|| timed_out("n1 ends"))?;
         let taken = lab
             .wait_address(2, vip(), true, stopping, LIMIT)
-            .ok_or_else(|| late("n2 takes over"))?;
+            .ok_or_else(|| timed_out("n2 takes over"))?;
         // Wait long enough to include every effect of the stop.
         let after = taken.max(lab.now()) + Duration::from_secs(1);
-        meter.wait_answer(after, LIMIT).ok_or_else(|| late("the VIP answers again"))?;
+        meter.wait_reply(after, LIMIT).ok_or_else(|| timed_out("the VIP replies again"))?;
         outages.push(seconds(meter.outage_since(stopping).longest));
     }
     Ok(vec![median(&outages)])
@@ -86,22 +87,22 @@ pub(crate) fn cable(subject: &Subject) -> Result<Vec<f64>, LabError> {
     for (number, priority) in [(1, 150), (2, 100)] {
         lab.start(number, subject, &conf(priority))?;
     }
-    lab.wait_address(1, vip(), true, back, LIMIT).ok_or_else(|| late("n1 becomes master"))?;
+    lab.wait_address(1, vip(), true, back, LIMIT).ok_or_else(|| timed_out("n1 becomes master"))?;
     let (mut master, mut backup) = (1, 2);
-    let begin = Instant::now();
+    let start = Instant::now();
     let mut outages = Vec::new();
-    while outages.len() < PULLS && begin.elapsed() < TIME_BUDGET {
+    while outages.len() < PULLS && start.elapsed() < TIME_BUDGET {
         // Let the backup receive the master's adverts.
         let adverts = || (lab.adverts(master, back).len() >= 4).then_some(());
-        wait_until(LIMIT, adverts).ok_or_else(|| late("the master advertises"))?;
-        let meter = lab.meter(vip(), METER)?;
+        wait_until(LIMIT, adverts).ok_or_else(|| timed_out("the master advertises"))?;
+        let meter = lab.meter(vip(), COARSE_INTERVAL)?;
         // Vary the time since the last advertisement.
         let moment = lab.now() + Duration::from_millis(outages.len() as u64 * 370 % 1000);
-        meter.wait_answer(moment, LIMIT).ok_or_else(|| late("the VIP answers"))?;
+        meter.wait_reply(moment, LIMIT).ok_or_else(|| timed_out("the VIP replies"))?;
         let pulled = lab.pull(master, 0)?;
         let taken = lab.wait_address(backup, vip(), true, pulled, LIMIT);
-        let after = taken.ok_or_else(|| late("the backup takes over"))? + LIMIT / 100;
-        meter.wait_answer(after, LIMIT).ok_or_else(|| late("the VIP answers again"))?;
+        let after = taken.ok_or_else(|| timed_out("the backup takes over"))? + LIMIT / 100;
+        meter.wait_reply(after, LIMIT).ok_or_else(|| timed_out("the VIP replies again"))?;
         outages.push(seconds(meter.outage_since(pulled).longest));
         back = lab.plug(master, 0)?;
         (master, backup) = (backup, master);
@@ -114,23 +115,23 @@ pub(crate) fn kill(subject: &Subject) -> Result<Vec<f64>, LabError> {
     let (mut losses, mut moves) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let lab = pair(subject)?;
-        let meter = lab.meter(vip(), PACE)?;
-        meter.wait_answer(lab.now(), LIMIT).ok_or_else(|| late("the VIP answers"))?;
+        let meter = lab.meter(vip(), FINE_INTERVAL)?;
+        meter.wait_reply(lab.now(), LIMIT).ok_or_else(|| timed_out("the VIP replies"))?;
         let first = meter.sent();
         let killed = lab.now();
         let role =
-            lab.daemon(1).roles().first().copied().ok_or_else(|| late("the VRRP process"))?;
+            lab.daemon(1).roles().first().copied().ok_or_else(|| timed_out("the VRRP process"))?;
         send(Pid::from_raw(role), Signal::SIGKILL)
             .map_err(|errno| LabError::Io { what: "kill".into(), source: errno.into() })?;
         // Keepalived needs up to 1.2 s to start a new process, which then waits for its master-down interval.
         let end = killed + Duration::from_secs(6);
-        meter.wait_answer(end, LIMIT).ok_or_else(|| late("the VIP answers again"))?;
+        meter.wait_reply(end, LIMIT).ok_or_else(|| timed_out("the VIP replies again"))?;
         let last = meter.sent();
         meter
-            .wait_answer(lab.now() + Duration::from_millis(200), LIMIT)
-            .ok_or_else(|| late("the VIP answers again"))?;
+            .wait_reply(lab.now() + Duration::from_millis(200), LIMIT)
+            .ok_or_else(|| timed_out("the VIP replies again"))?;
         losses.push(meter.unanswered(first..last) as f64);
-        let appeared = lab.changes().look(|changes| {
+        let appeared = lab.changes().with_entries(|changes| {
             changes
                 .iter()
                 .filter(|it| it.node == "n2" && it.added && it.address == vip() && it.at > killed)

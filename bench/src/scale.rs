@@ -9,7 +9,7 @@ use lab::packet::Packet;
 use lab::subject::Subject;
 use lab::{Lab, LabError, Plan};
 
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::table::{self, Goal, Row, Unit, median, seconds};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -92,8 +92,8 @@ const BATCH: [Row; 2] = [
 pub(crate) fn batch() -> bool {
     table::head("ip -batch", "standfast");
     let rows = [
-        beside_ip("198.51.100.100/32", || spread().collect(), SPREAD, 5),
-        beside_ip("fe80::100", || single().collect(), 1, 1),
+        compare_with_ip("198.51.100.100/32", || spread().collect(), SPREAD, 5),
+        compare_with_ip("fe80::100", || single().collect(), 1, 1),
     ];
     let mut complete = true;
     for (row, result) in BATCH.iter().zip(rows) {
@@ -109,19 +109,19 @@ pub(crate) fn batch() -> bool {
 }
 
 /// The median times of `ip -batch` and of Standfast over `times` runs.
-fn beside_ip(
+fn compare_with_ip(
     first: &str,
     addresses: fn() -> Vec<String>,
     links: usize,
     times: usize,
 ) -> Result<(f64, f64), LabError> {
-    let subject = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
+    let subject = Subject::standfast().ok_or_else(|| LabError::Missing("standfast".to_owned()))?;
     let (mut theirs, mut ours) = (Vec::new(), Vec::new());
     for _ in 0..times {
         let lab = Lab::build(Plan { nodes: 1, links })?;
         let started = lab.now();
         let lines: String = addresses().iter().map(|it| format!("address add {it}\n")).collect();
-        lab.node(1).feed(&["ip", "-batch", "-"], &lines)?;
+        lab.node(1).run_with_input(&["ip", "-batch", "-"], &lines)?;
         theirs.push(seconds(last_address(&lab, started, ADDRESSES - 1)? - started));
         drop(lab);
 
@@ -140,7 +140,7 @@ fn takeover(subject: &Subject, config: &str, links: usize) -> Result<f64, LabErr
     let started = lab.start_with(1, subject, config, &[])?.started();
     let (first, _) = lab
         .wait_advert(1, started, LIMIT, |it| it.priority == 150)
-        .ok_or_else(|| late("n1 becomes master"))?;
+        .ok_or_else(|| timed_out("n1 becomes master"))?;
     let held = last_address(&lab, started, ADDRESSES)?;
     let announced = last_announced(&lab, started, ADDRESSES)?;
     Ok(seconds(held.max(announced).saturating_sub(first)))
@@ -162,7 +162,7 @@ fn last_address(lab: &Lab, started: Duration, count: usize) -> Result<Duration, 
             }
             None
         })
-        .ok_or_else(|| late("all addresses"))
+        .ok_or_else(|| timed_out("all addresses"))
 }
 
 /// When the `count`th different address was announced by n1.
@@ -183,5 +183,5 @@ fn last_announced(lab: &Lab, started: Duration, count: usize) -> Result<Duration
             }
             None
         })
-        .ok_or_else(|| late("all announcements"))
+        .ok_or_else(|| timed_out("all announcements"))
 }

@@ -8,7 +8,7 @@ use lab::{Lab, LabError, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::table::{median, seconds, worst};
 
 const ROUNDS: usize = 20;
@@ -44,27 +44,27 @@ fn measure(subject: &Subject, global: &str) -> Result<Vec<f64>, LabError> {
     lab.start_with(1, subject, &config(150, global), &[])?;
     lab.start_with(2, subject, &config(100, global), &[])?;
     advert(&lab, 1, started, "n1 becomes master")?;
-    let mut beyond = Vec::new();
+    let mut delays = Vec::new();
     for _ in 0..ROUNDS {
         // Wait until only n1 has advertised for a while.
-        calm(&lab)?;
+        wait_stable(&lab)?;
         let role =
-            lab.daemon(1).roles().first().copied().ok_or_else(|| late("the VRRP process"))?;
+            lab.daemon(1).roles().first().copied().ok_or_else(|| timed_out("the VRRP process"))?;
         let role = Pid::from_raw(role);
         let stopping = lab.now();
         signal(role, Signal::SIGSTOP)?;
         let taken = advert(&lab, 2, stopping, "n2 takes over")?;
         let sent = lab.adverts(1, stopping.saturating_sub(Duration::from_secs(1)));
         let last = sent.iter().map(|(at, _)| *at).rfind(|at| *at < taken);
-        let last = last.ok_or_else(|| late("an advertisement of n1"))?;
-        beyond.push(seconds(taken - last) - IDEAL);
+        let last = last.ok_or_else(|| timed_out("an advertisement of n1"))?;
+        delays.push(seconds(taken - last) - IDEAL);
         signal(role, Signal::SIGCONT)?;
     }
-    Ok(vec![median(&beyond), worst(&beyond)])
+    Ok(vec![median(&delays), worst(&delays)])
 }
 
 /// Waits until n1 has sent twenty advertisements without one of n2 between them.
-fn calm(lab: &Lab) -> Result<(), LabError> {
+fn wait_stable(lab: &Lab) -> Result<(), LabError> {
     let since = lab.now();
     lab.frames()
         .wait(LIMIT, |frames| {
@@ -74,12 +74,12 @@ fn calm(lab: &Lab) -> Result<(), LabError> {
                 .take_while(|it| it.node == "n1");
             (adverts.count() >= 20).then_some(())
         })
-        .ok_or_else(|| late("n1 is master again"))
+        .ok_or_else(|| timed_out("n1 is master again"))
 }
 
 fn advert(lab: &Lab, node: usize, since: Duration, what: &str) -> Result<Duration, LabError> {
     let found = lab.wait_advert(node, since, LIMIT, |it| it.priority != 0);
-    found.map(|(at, _)| at).ok_or_else(|| late(what))
+    found.map(|(at, _)| at).ok_or_else(|| timed_out(what))
 }
 
 fn signal(process: Pid, signal: Signal) -> Result<(), LabError> {

@@ -24,7 +24,7 @@ impl Fifo {
     /// When it cannot be made or opened.
     #[must_use]
     pub fn make(machine: &Namespace, path: &str) -> Self {
-        let outside = machine.outside(path);
+        let outside = machine.outer_path(path);
         nix::unistd::mkfifo(&outside, Mode::from_bits_truncate(0o600)).expect("a FIFO");
         // Opening for both directions does not wait for a reader.
         let writer =

@@ -10,9 +10,9 @@
 //! | `CI` | a test that needs real root fails without it, and is not ignored |
 #![forbid(unsafe_code)]
 
-pub mod dice;
 mod environment;
 pub mod fifo;
+pub mod rng;
 mod runner;
 pub mod usage;
 

@@ -37,7 +37,7 @@ pub type Group = (&'static str, fn() -> ExitCode);
 /// A test. It fails by returning an error or by panicking, and the logs of its daemons are added to the message.
 pub struct Test {
     name: String,
-    play: Box<dyn FnOnce() -> Outcome + Send>,
+    body: Box<dyn FnOnce() -> Outcome + Send>,
     has_standfast: bool,
     needs_root: bool,
     is_exclusive: bool,
@@ -45,9 +45,9 @@ pub struct Test {
 
 impl Test {
     /// A test in which Standfast takes part.
-    pub fn new(name: impl Into<String>, play: impl FnOnce() -> Outcome + Send + 'static) -> Self {
-        let (name, play) = (name.into(), Box::new(play));
-        Self { name, play, has_standfast: true, needs_root: false, is_exclusive: false }
+    pub fn new(name: impl Into<String>, body: impl FnOnce() -> Outcome + Send + 'static) -> Self {
+        let (name, body) = (name.into(), Box::new(body));
+        Self { name, body, has_standfast: true, needs_root: false, is_exclusive: false }
     }
 
     /// Whether Standfast takes part. If not, the test runs only in a comparison ([`Mode`]).
@@ -89,7 +89,7 @@ impl Test {
         thread::spawn(move || {
             collector.collect();
             START.set(Some(start));
-            let outcome = catch(self.play).and_then(|it| it.map_err(|error| error.to_string()));
+            let outcome = catch(self.body).and_then(|it| it.map_err(|error| error.to_string()));
             let _ = sender.send(outcome);
         });
         let outcome = result.recv_timeout(TIMEOUT);

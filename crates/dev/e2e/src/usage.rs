@@ -5,10 +5,10 @@ use std::fs;
 use lab::daemon::Daemon;
 
 /// By how many KiB a process may grow during a soak test, as its buffers are first filled.
-const GROWTH: u64 = 3072;
+const MEMORY_TOLERANCE: u64 = 3072;
 
 /// How many descriptors a process may gain: sockets that it opens on first use and keeps.
-const SPARE: usize = 2;
+const DESCRIPTOR_TOLERANCE: usize = 2;
 
 /// The resource usage of a process.
 #[derive(Clone, Debug)]
@@ -38,8 +38,8 @@ pub fn growth(before: &[Vec<Usage>], after: &[Vec<Usage>]) -> Option<String> {
         || before.iter().zip(after).any(|(before, after)| {
             before.len() != after.len()
                 || before.iter().zip(after).any(|(before, after)| {
-                    after.descriptors > before.descriptors + SPARE
-                        || after.memory > before.memory + GROWTH
+                    after.descriptors > before.descriptors + DESCRIPTOR_TOLERANCE
+                        || after.memory > before.memory + MEMORY_TOLERANCE
                 })
         });
     grown.then(|| format!("{before:?}, now {after:?}"))

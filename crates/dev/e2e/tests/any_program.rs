@@ -13,8 +13,8 @@ use nix::sys::signal::Signal;
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
-    let play = || Ok(serve_a_page()?);
-    e2e::run(1, || Ok(vec![Test::new("nginx_serves_a_page_to_another_machine", play)]))
+    let test = || Ok(serve_a_page()?);
+    e2e::run(1, || Ok(vec![Test::new("nginx_serves_a_page_to_another_machine", test)]))
 }
 
 fn serve_a_page() -> Result<(), LabError> {
@@ -23,9 +23,9 @@ fn serve_a_page() -> Result<(), LabError> {
         stop: Signal::SIGQUIT,
         ..Subject::new("nginx", "/usr/sbin/nginx")
     };
-    let answering = Subject { ready: Ready::Answer(([127, 0, 0, 1], 80).into()), ..nginx.clone() };
+    let by_port = Subject { ready: Ready::Listening(([127, 0, 0, 1], 80).into()), ..nginx.clone() };
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[&nginx])?;
-    for (number, subject) in [(1, &nginx), (2, &answering)] {
+    for (number, subject) in [(1, &nginx), (2, &by_port)] {
         lab.start(number, subject, &config("first"))?;
         lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
         assert_eq!(page(&lab, number)?, "first");
@@ -35,13 +35,13 @@ fn serve_a_page() -> Result<(), LabError> {
         let second = || page(&lab, number).is_ok_and(|it| it == "second");
         lab::journal::wait_for("the page changes", LIMIT, second)?;
 
-        let (status, _) = lab.daemon(number).stop(LIMIT).expect("ends when asked");
+        let (status, _) = lab.daemon(number).stop(LIMIT).expect("stops on request");
         assert!(status.success(), "{status}");
     }
     lab.start(1, &nginx, "nonsense;")?;
     let ended = lab.daemon(1).wait_ready(lab.node(1), LIMIT);
     assert!(
-        matches!(&ended, Err(LabError::Ended { log, .. }) if log.contains("nonsense")),
+        matches!(&ended, Err(LabError::Exited { log, .. }) if log.contains("nonsense")),
         "{ended:?}"
     );
     Ok(())
@@ -52,7 +52,7 @@ fn page(lab: &Lab, number: usize) -> Result<String, LabError> {
     let get = format!(
         "exec 3<>/dev/tcp/198.51.100.{number}/80; printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3; tail -n1 <&3"
     );
-    lab.client().feed(&["bash", "-c", &get], "")
+    lab.client().run_with_input(&["bash", "-c", &get], "")
 }
 
 /// Everything that nginx writes is in `/tmp`, and it needs no other user.

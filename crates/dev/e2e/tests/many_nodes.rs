@@ -26,18 +26,18 @@ const NODES: [usize; 3] = [1, 2, 3];
 const ADDRESSES: [&str; 2] = ["203.0.113.80", "2001:db8:80::80"];
 const PORT: u16 = 5300;
 /// The response timeout. A response from the next machine takes far less, even under load.
-const ANSWER: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn main() -> ExitCode {
     e2e::run(1, || {
-        let play = || Ok(play(&e2e::standfast()?)?);
+        let test = || Ok(run(&e2e::standfast()?)?);
         // FRR's programs run as a user of their own.
-        Ok(vec![Test::new("clients_are_served_while_nodes_come_and_go", play).needs_root(true)])
+        Ok(vec![Test::new("clients_are_served_while_nodes_come_and_go", test).needs_root(true)])
     })
 }
 
 /// The first fenced code block after this heading of the page.
-fn on_page(heading: &str) -> String {
+fn code_block(heading: &str) -> String {
     let after = PAGE.split_once(&format!("\n{heading}\n")).expect("a heading of the page").1;
     let lines = after.lines().skip_while(|line| !line.starts_with("```")).skip(1);
     let lines = lines.take_while(|line| *line != "```");
@@ -59,7 +59,7 @@ fn frr(name: &str) -> Subject {
 }
 
 /// Starts FRR on a machine, with `config` for `bgpd`.
-fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabError> {
+fn start_frr(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabError> {
     cluster.node(number).command("install -d -o frr -g frr /run/frr")?;
     for (name, config) in [("zebra", ""), ("bfdd", ""), ("bgpd", config)] {
         cluster.start(number, &frr(name), config)?;
@@ -70,15 +70,15 @@ fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabEr
 /// Starts FRR, Standfast and the service on a node.
 fn add_node(cluster: &mut Cluster, number: usize, ours: &Subject) -> Result<(), LabError> {
     let own = format!("router-id 198.51.100.{number}");
-    route(
+    start_frr(
         cluster,
         number,
-        &on_page("### bgpd on each node").replace("router-id 198.51.100.1", &own),
+        &code_block("### bgpd on each node").replace("router-id 198.51.100.1", &own),
     )?;
     let machine = cluster.node(number);
     machine.write("/run/healthy", "0")?;
     let tracked = "track_file healthy {\n    file /run/healthy\n}\n\n";
-    let config = on_page("### keepalived.conf on each node");
+    let config = code_block("### keepalived.conf on each node");
     let config = tracked.to_owned() + &config.replace("track_proxy", "track_file {\n healthy\n }");
     cluster.start(number, ours, &config)?;
     serve(cluster.node(number))
@@ -94,17 +94,17 @@ fn serve(machine: &Namespace) -> Result<(), LabError> {
                 (UdpSocket::bind((address, PORT))?, TcpListener::bind((address, PORT))?);
             let (first, second) = (name.clone(), name.clone());
             thread::spawn(move || {
-                let mut question = [0; 16];
-                while let Ok((_, client)) = datagrams.recv_from(&mut question) {
+                let mut request = [0; 16];
+                while let Ok((_, client)) = datagrams.recv_from(&mut request) {
                     let _ = datagrams.send_to(first.as_bytes(), client);
                 }
             });
             thread::spawn(move || {
                 for mut client in streams.incoming().flatten() {
                     // Time out on a connection that was rerouted.
-                    let _ = client.set_read_timeout(Some(ANSWER));
-                    let mut question = [0; 1];
-                    let _ = client.read_exact(&mut question);
+                    let _ = client.set_read_timeout(Some(RESPONSE_TIMEOUT));
+                    let mut request = [0; 1];
+                    let _ = client.read_exact(&mut request);
                     let _ = client.write_all(second.as_bytes());
                 }
             });
@@ -115,37 +115,37 @@ fn serve(machine: &Namespace) -> Result<(), LabError> {
 }
 
 /// Sends one datagram from a new port and returns the response.
-fn ask(server: SocketAddr) -> Result<String, String> {
-    let answer = || {
+fn query_udp(server: SocketAddr) -> Result<String, String> {
+    let exchange = || {
         let any: SocketAddr =
             if server.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
         let socket = UdpSocket::bind(any)?;
         socket.connect(server)?;
-        socket.set_read_timeout(Some(ANSWER / 10))?;
+        socket.set_read_timeout(Some(RESPONSE_TIMEOUT / 10))?;
         socket.send(b"?")?;
-        let mut answer = [0; 16];
+        let mut response = [0; 16];
         // A response that a stalled machine delays is not lost.
-        let received = wait_until(ANSWER, || match socket.recv(&mut answer) {
+        let received = wait_until(RESPONSE_TIMEOUT, || match socket.recv(&mut response) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => None,
             result => Some(result),
         });
         let length = received.ok_or(ErrorKind::TimedOut)??;
-        Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+        Ok(String::from_utf8_lossy(&response[..length]).into_owned())
     };
-    answer().map_err(|error: std::io::Error| error.to_string())
+    exchange().map_err(|error: std::io::Error| error.to_string())
 }
 
 /// Sends a request over a new connection and returns the response.
-fn connect(server: SocketAddr) -> Result<String, String> {
-    let answer = || {
-        let mut stream = TcpStream::connect_timeout(&server, ANSWER)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+fn query_tcp(server: SocketAddr) -> Result<String, String> {
+    let exchange = || {
+        let mut stream = TcpStream::connect_timeout(&server, RESPONSE_TIMEOUT)?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.write_all(b"?")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     };
-    answer().map_err(|error: std::io::Error| error.to_string())
+    exchange().map_err(|error: std::io::Error| error.to_string())
 }
 
 /// Clients that send requests without a pause: UDP over IPv4 and IPv6, and TCP.
@@ -154,15 +154,15 @@ struct Clients([(&'static str, Visitor); 3]);
 impl Clients {
     fn start(lab: &Lab) -> Self {
         let at =
-            |place: usize| SocketAddr::new(ADDRESSES[place].parse().expect("an address"), PORT);
+            |index: usize| SocketAddr::new(ADDRESSES[index].parse().expect("an address"), PORT);
         let (four, six) = (at(0), at(1));
-        let visitor = |ask: fn(SocketAddr) -> Result<String, String>, server| {
-            Visitor::start(lab, lab.client(), Duration::ZERO, move || ask(server))
+        let visitor = |request: fn(SocketAddr) -> Result<String, String>, server| {
+            Visitor::start(lab, lab.client(), Duration::ZERO, move || request(server))
         };
         Self([
-            ("IPv4 datagrams", visitor(ask, four)),
-            ("IPv6 datagrams", visitor(ask, six)),
-            ("connections", visitor(connect, four)),
+            ("IPv4 datagrams", visitor(query_udp, four)),
+            ("IPv6 datagrams", visitor(query_udp, six)),
+            ("connections", visitor(query_tcp, four)),
         ])
     }
 
@@ -177,28 +177,28 @@ impl Clients {
                 seen.dedup();
                 (seen == wanted)
                     .then_some(())
-                    .ok_or_else(|| format!("{seen:?}, {:?}", visitor.complaint()))
+                    .ok_or_else(|| format!("{seen:?}, {:?}", visitor.last_error()))
             })?;
         }
         Ok(())
     }
 
     /// Prints the losses since `since`, and returns the number of lost datagrams.
-    fn tell(&self, what: &str, since: Duration) -> usize {
+    fn report_losses(&self, what: &str, since: Duration) -> usize {
         let mut lost = 0;
         for (kind, visitor) in &self.0 {
-            let noticed = visitor.noticed(since);
-            let longest = noticed.longest.as_millis();
-            println!("{what}: {kind}: {} lost, longest wait {longest} ms", noticed.failed);
+            let impact = visitor.impact(since);
+            let longest = impact.longest.as_millis();
+            println!("{what}: {kind}: {} lost, longest wait {longest} ms", impact.failed);
             if *kind != "connections" {
-                lost += noticed.failed;
+                lost += impact.failed;
             }
         }
         lost
     }
 }
 
-fn play(ours: &Subject) -> Result<(), LabError> {
+fn run(ours: &Subject) -> Result<(), LabError> {
     let programs = ["zebra", "bfdd", "bgpd"].map(frr);
     let subjects: Vec<&Subject> = programs.iter().chain([ours]).collect();
     let mut cluster = Cluster::build(ROUTER, &subjects, false)?;
@@ -219,7 +219,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     client.command("sysctl -qw net.ipv6.conf.eth0.accept_redirects=0")?;
     client.command("ip route add 203.0.113.0/24 via 198.51.100.254")?;
     client.command(&format!("ip route add 2001:db8:80::/64 via 2001:db8:0::{ROUTER}"))?;
-    route(&mut cluster, ROUTER, &on_page("### bgpd on the router"))?;
+    start_frr(&mut cluster, ROUTER, &code_block("### bgpd on the router"))?;
 
     add_node(&mut cluster, 1, ours)?;
     add_node(&mut cluster, 2, ours)?;
@@ -230,37 +230,38 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     add_node(&mut cluster, 3, ours)?;
     let lab = cluster.lab();
     clients.wait_only(lab, &NODES)?;
-    assert_eq!(clients.tell("a node is added", since), 0);
+    assert_eq!(clients.report_losses("a node is added", since), 0);
 
     let since = lab.now();
-    cluster.run(1, "handover web")?.is(0, &[]);
+    cluster.run(1, "handover web")?.assert_exit(0, &[]);
     clients.wait_only(lab, &[2, 3])?;
-    assert_eq!(clients.tell("a node is drained", since), 0);
-    cluster.run(1, "status")?.is(0, &["WITHDRAWN", "--undo"]);
-    cluster.run(1, "handover web --undo")?.is(0, &[]);
+    assert_eq!(clients.report_losses("a node is drained", since), 0);
+    cluster.run(1, "status")?.assert_exit(0, &["WITHDRAWN", "--undo"]);
+    cluster.run(1, "handover web --undo")?.assert_exit(0, &[]);
     clients.wait_only(lab, &NODES)?;
 
     // The restarted role keeps its state, so no router notices.
     let since = lab.now();
     let daemon = cluster.program(1, "keepalived")?;
-    let role = *daemon.roles().first().ok_or_else(|| LabError::Gone("the role".into()))?;
+    let role = *daemon.roles().first().ok_or_else(|| LabError::Missing("the role".into()))?;
     let _ = kill(Pid::from_raw(role), Signal::SIGKILL);
     let again = || daemon.roles().first().filter(|pid| **pid != role).copied();
     cluster.until("the role is started again", again)?;
     clients.wait_only(lab, &NODES)?;
-    assert_eq!(clients.tell("a role crashes", since), 0);
-    let gone = lab.changes().look(|changes| {
+    assert_eq!(clients.report_losses("a role crashes", since), 0);
+    let gone = lab.changes().with_entries(|changes| {
         let vip = |address: &str| ADDRESSES.iter().any(|vip| address.starts_with(vip));
-        let mut late = changes.iter().filter(|it| it.at >= since && it.node == "n1" && !it.added);
-        late.any(|it| vip(&it.address.to_string()))
+        let mut removals =
+            changes.iter().filter(|it| it.at >= since && it.node == "n1" && !it.added);
+        removals.any(|it| vip(&it.address.to_string()))
     });
-    assert!(!gone, "{}", lab.story());
+    assert!(!gone, "{}", lab.diagnostics());
 
     // A node that fails its check is withdrawn and gets no requests.
     let since = lab.now();
     lab.write(2, "/run/healthy", "1")?;
     clients.wait_only(lab, &[1, 3])?;
-    clients.tell("a service fails its check", since);
+    clients.report_losses("a service fails its check", since);
     lab.write(2, "/run/healthy", "0")?;
     clients.wait_only(lab, &NODES)?;
 
@@ -268,16 +269,16 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     let since = lab.now();
     cluster.program(3, "keepalived")?.kill_tree();
     clients.wait_only(lab, &[1, 2])?;
-    clients.tell("all of Standfast is killed", since);
+    clients.report_losses("all of Standfast is killed", since);
 
     let since = lab.now();
     let (status, _) = cluster
         .program(2, "keepalived")?
         .stop(LIMIT)
-        .ok_or_else(|| cluster.late("Standfast stops on n2"))?;
+        .ok_or_else(|| cluster.removals("Standfast stops on n2"))?;
     assert!(status.success(), "{status}");
     clients.wait_only(lab, &[1])?;
-    assert_eq!(clients.tell("Standfast is stopped", since), 0);
+    assert_eq!(clients.report_losses("Standfast is stopped", since), 0);
     for number in [2, 3] {
         cluster.restart(number, "keepalived")?;
     }
@@ -287,14 +288,14 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     let since = cluster.now();
     cluster.program(3, "bgpd")?.kill_tree();
     clients.wait_only(cluster.lab(), &[1, 2])?;
-    cluster.run(3, "explain web")?.is(0, &["bgpd is not running"]);
-    cluster.run(3, "explain 2001:db8:80::80")?.is(0, &["web is "]);
-    clients.tell("bgpd is killed", since);
+    cluster.run(3, "explain web")?.assert_exit(0, &["bgpd is not running"]);
+    cluster.run(3, "explain 2001:db8:80::80")?.assert_exit(0, &["web is "]);
+    clients.report_losses("bgpd is killed", since);
     cluster.restart(3, "bgpd")?;
     clients.wait_only(cluster.lab(), &NODES)?;
 
     let since = cluster.power_off(2)?;
     clients.wait_only(cluster.lab(), &[1, 3])?;
-    clients.tell("a node is switched off", since);
+    clients.report_losses("a node is switched off", since);
     Ok(())
 }

@@ -14,7 +14,7 @@ pub(crate) fn main() -> ExitCode {
         let daemon = e2e::daemon()?;
         let tests = ["galera", "apache"].map(|name| {
             let subject = daemon.clone();
-            Test::new(format!("{name} ({subject})"), move || Ok(play(name, &subject)?))
+            Test::new(format!("{name} ({subject})"), move || Ok(run(name, &subject)?))
                 .has_standfast(daemon.is_standfast())
                 // Apache and MariaDB run as users of their own.
                 .needs_root(true)
@@ -23,11 +23,11 @@ pub(crate) fn main() -> ExitCode {
     })
 }
 
-fn play(name: &str, subject: &Subject) -> Result<(), String> {
+fn run(name: &str, subject: &Subject) -> Result<(), String> {
     let scenario = Scenario::find(name).ok_or("no such scenario")?;
     let mut cluster = scenario.build([subject, subject]).map_err(|error| error.to_string())?;
-    let mut told = Vec::new();
+    let mut output = Vec::new();
     scenario
-        .play(&mut cluster, &mut Narrator(&mut told))
-        .map_err(|error| format!("{}\n{error}", String::from_utf8_lossy(&told)))
+        .play(&mut cluster, &mut Narrator(&mut output))
+        .map_err(|error| format!("{}\n{error}", String::from_utf8_lossy(&output)))
 }

@@ -18,23 +18,23 @@ const VIP: [u8; 4] = [198, 51, 100, 100];
 /// KEEPALIVED-MIB, VRRP-MIB, VRRPv3-MIB.
 const MIBS: [&str; 3] = [".1.3.6.1.4.1.9586.100.5", ".1.3.6.1.2.1.68", ".1.3.6.1.2.1.207"];
 
-type Play = fn(&Subject) -> Outcome;
+type TestFn = fn(&Subject) -> Outcome;
 
-const PLAYS: [(&str, Play); 8] = [
-    ("managers_see_and_hear_the_same", same_as_keepalived),
-    ("a_role_that_hangs_is_no_master", hanging),
-    ("the_master_agent_may_come_and_go", agent_comes_and_goes),
+const TESTS: [(&str, TestFn); 8] = [
+    ("objects_and_traps_match_keepalived", same_as_keepalived),
+    ("hung_role_is_not_reported_as_master", hanging),
+    ("master_agent_may_restart", agent_restarts),
     ("new_roles_repeat_no_old_traps", new_roles),
-    ("the_first_state_of_a_new_router_is_told", new_routers),
+    ("first_state_of_a_new_router_sends_a_trap", new_routers),
     ("a_role_that_is_slow_in_a_reload_keeps_its_state", slow_reload),
-    ("a_signal_to_all_processes_is_told", all_signalled),
+    ("signal_to_all_processes_sends_a_trap", all_signalled),
     ("many_traps_do_not_stop_the_master_agent", many_traps),
 ];
 
 pub(crate) fn main() -> ExitCode {
     // The tests mostly wait.
-    let test = |(name, play): (&str, Play)| Test::new(name, move || play(&e2e::standfast()?));
-    e2e::run(4, || Ok(PLAYS.map(test).into()))
+    let test = |(name, body): (&str, TestFn)| Test::new(name, move || body(&e2e::standfast()?));
+    e2e::run(4, || Ok(TESTS.map(test).into()))
 }
 
 /// A Net-SNMP program that logs to its console.
@@ -68,7 +68,7 @@ trap2sink 127.0.0.1:162 public
 
 /// Prints the objects of each notification in a line, and nothing else.
 fn snmptrapd() -> Subject {
-    net_snmp("snmptrapd", &["-F", "told %v\\n", "udp:127.0.0.1:162"])
+    net_snmp("snmptrapd", &["-F", "trap %v\\n", "udp:127.0.0.1:162"])
 }
 
 const SNMPTRAPD: &str = "disableAuthorization yes\n";
@@ -76,7 +76,7 @@ const SNMPTRAPD: &str = "disableAuthorization yes\n";
 /// What `snmpwalk` prints on machine 1, by object.
 fn walk(cluster: &Cluster, from: &str) -> Outcome<BTreeMap<String, String>> {
     let words = ["env", "MIBS=", "snmpwalk", "-v2c", "-cpublic", "-On", "127.0.0.1", from];
-    let text = cluster.node(1).told(&words)?;
+    let text = cluster.node(1).output(&words)?;
     let lines = text.lines().filter_map(|line| line.split_once(" = "));
     Ok(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
@@ -168,15 +168,15 @@ vrrp_instance alone {{
 }
 
 /// The objects and traps of one program.
-struct Seen {
+struct Observed {
     objects: BTreeMap<String, String>,
-    told: Vec<String>,
+    traps: Vec<String>,
 }
 
 /// Records what a program reports while it becomes MASTER, yields to another router, and stops.
-fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
+fn observe(subject: &Subject, other: &Subject) -> Outcome<Observed> {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
-    let mut cluster = Cluster::wired(2, 2, &[subject, other, &snmpd, &snmptrapd])?;
+    let mut cluster = Cluster::with_links(2, 2, &[subject, other, &snmpd, &snmptrapd])?;
     cluster.start(1, &snmptrapd, SNMPTRAPD)?;
     cluster.start(1, &snmpd, SNMPD)?;
     let started = cluster.now();
@@ -184,7 +184,7 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     cluster.wait_holder(1, VIP.into(), started)?;
     // The group's trap is the last of a takeover.
     let master = ".9586.100.5.2.1.1.3 = INTEGER: 2";
-    told(&cluster, master)?;
+    wait_for_trap(&cluster, master)?;
 
     let mut objects = BTreeMap::new();
     for mib in MIBS {
@@ -197,25 +197,26 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     let at = cluster.now();
     cluster.start(2, other, &without)?;
     cluster.wait_holder(2, VIP.into(), at)?;
-    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 1")?;
-    let (status, _) = cluster.program(1, &subject.called)?.stop(LIMIT).ok_or("it does not stop")?;
+    wait_for_trap(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 1")?;
+    let (status, _) =
+        cluster.program(1, &subject.process_name)?.stop(LIMIT).ok_or("the daemon does not stop")?;
     assert!(status.success(), "{subject} ended with {status}");
-    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")?;
+    wait_for_trap(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")?;
     let lines = cluster.program(1, "snmptrapd")?.log();
-    let lines = lines.iter().filter_map(|line| line.text.strip_prefix("told "));
+    let lines = lines.iter().filter_map(|line| line.text.strip_prefix("trap "));
     // Ignore the timestamp.
     let lines = lines.map(|line| line.split('\t').skip(1).collect::<Vec<_>>().join("  "));
-    let told = lines.filter(|line| MIBS.iter().any(|mib| line.contains(mib))).collect();
-    Ok(Seen { objects, told })
+    let traps = lines.filter(|line| MIBS.iter().any(|mib| line.contains(mib))).collect();
+    Ok(Observed { objects, traps })
 }
 
 /// Waits for a trap that contains `what`.
-fn told(cluster: &Cluster, what: &str) -> Outcome {
+fn wait_for_trap(cluster: &Cluster, what: &str) -> Outcome {
     Ok(cluster.wait_line(1, "snmptrapd", what, Duration::ZERO)?)
 }
 
 /// Waits until an object below `name` has this value.
-fn serves(cluster: &Cluster, name: &str, value: &str) -> Outcome {
+fn wait_for_value(cluster: &Cluster, name: &str, value: &str) -> Outcome {
     let has_value = || walk(cluster, name).is_ok_and(|all| all.values().any(|it| it == value));
     Ok(cluster.until(&format!("{name} is {value}"), has_value)?)
 }
@@ -242,10 +243,10 @@ const DIFFERENCES: [(&str, &str); 10] = [
 fn same_as_keepalived(standfast: &Subject) -> Outcome {
     let keepalived = &e2e::keepalived()?;
     let (ours, theirs) = thread::scope(|scope| {
-        let ours = scope.spawn(|| play(standfast, keepalived));
-        (ours.join(), play(keepalived, keepalived))
+        let ours = scope.spawn(|| observe(standfast, keepalived));
+        (ours.join(), observe(keepalived, keepalived))
     });
-    let (ours, theirs) = (ours.map_err(|_| "the play with Standfast panicked")??, theirs?);
+    let (ours, theirs) = (ours.map_err(|_| "the run with Standfast panicked")??, theirs?);
     let is_known = |name: &str| DIFFERENCES.iter().any(|(known, _)| name.starts_with(known));
     let mut wrong = String::new();
     let names: std::collections::BTreeSet<_> =
@@ -258,38 +259,38 @@ fn same_as_keepalived(standfast: &Subject) -> Outcome {
         }
     }
     assert!(wrong.is_empty(), "objects differ:\n{wrong}");
-    let sorted = |mut told: Vec<String>| {
+    let sorted = |mut traps: Vec<String>| {
         // The order of traps from different MIBs is undefined.
-        told.sort();
-        told.join("\n")
+        traps.sort();
+        traps.join("\n")
     };
-    pretty(&sorted(ours.told), &sorted(theirs.told));
+    assert_same_traps(&sorted(ours.traps), &sorted(theirs.traps));
     Ok(())
 }
 
 #[track_caller]
-fn pretty(ours: &str, theirs: &str) {
-    assert!(ours == theirs, "managers are told:\n{ours}\nby Keepalived:\n{theirs}");
+fn assert_same_traps(ours: &str, theirs: &str) {
+    assert!(ours == theirs, "traps of Standfast:\n{ours}\nof Keepalived:\n{theirs}");
 }
 
 /// `snmpd` is missing, starts, is killed, and starts again. Each loss is logged once, and the virtual routers are not
 /// affected.
-fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
+fn agent_restarts(standfast: &Subject) -> Outcome {
     let snmpd = snmpd();
-    let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd])?;
+    let mut cluster = Cluster::with_links(1, 2, &[standfast, &snmpd])?;
     let started = cluster.now();
     cluster.start(1, standfast, &config(100))?;
     cluster.wait_holder(1, VIP.into(), started)?;
     for round in 1..=2 {
         let missing = || {
             let log = cluster.program(1, "keepalived").ok()?.log();
-            let told =
+            let traps =
                 log.iter().filter(|line| line.text.contains("SNMP: the master agent")).count();
-            (told == 2 * round - 1).then_some(())
+            (count == 2 * round - 1).then_some(())
         };
         cluster.until("one line says that the master agent is missing", missing)?;
         cluster.start(1, &snmpd, SNMPD)?;
-        serves(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")?;
+        wait_for_value(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")?;
         cluster.program(1, "snmpd")?.kill_tree();
     }
     let log = cluster.program(1, "keepalived")?.log();
@@ -301,7 +302,7 @@ fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
 /// More traps at once, and more responses to them, than the socket buffers hold.
 fn many_traps(standfast: &Subject) -> Outcome {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
-    let mut cluster = Cluster::wired(1, 1, &[standfast, &snmpd, &snmptrapd])?;
+    let mut cluster = Cluster::with_links(1, 1, &[standfast, &snmpd, &snmptrapd])?;
     cluster.start(1, &snmptrapd, SNMPTRAPD)?;
     cluster.start(1, &snmpd, SNMPD)?;
     let mut text = "global_defs {\n router_id lb1\n snmp_socket unix:/run/agentx\n \
@@ -314,33 +315,33 @@ fn many_traps(standfast: &Subject) -> Outcome {
         );
     }
     cluster.start(1, standfast, &text)?;
-    told(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
-    serves(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")
+    wait_for_trap(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
+    wait_for_value(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")
 }
 
 /// A machine whose virtual routers have become MASTER and sent their traps.
 fn master(standfast: &Subject) -> Outcome<Cluster> {
     let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
-    let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd, &snmptrapd])?;
+    let mut cluster = Cluster::with_links(1, 2, &[standfast, &snmpd, &snmptrapd])?;
     cluster.start(1, &snmptrapd, SNMPTRAPD)?;
     cluster.start(1, &snmpd, SNMPD)?;
     cluster.start(1, standfast, &config(100))?;
-    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 2")?;
+    wait_for_trap(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 2")?;
     Ok(cluster)
 }
 
 /// The pid of a role.
 fn role(cluster: &Cluster, name: &str) -> Outcome<Pid> {
-    let is_it = |pid: &i32| {
+    let is_role = |pid: &i32| {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
         line.is_ok_and(|line| line.contains(&format!("role\0{name}")))
     };
-    let pid = cluster.program(1, "keepalived")?.roles().into_iter().find(is_it);
+    let pid = cluster.program(1, "keepalived")?.roles().into_iter().find(is_role);
     Ok(Pid::from_raw(pid.ok_or("there is no such role")?))
 }
 
 /// Waits until the daemon logs `what`.
-fn logs(cluster: &Cluster, what: &str, since: Duration) -> Outcome {
+fn wait_for_log(cluster: &Cluster, what: &str, since: Duration) -> Outcome {
     Ok(cluster.wait_line(1, "keepalived", what, since)?)
 }
 
@@ -355,17 +356,17 @@ fn new_roles(standfast: &Subject) -> Outcome {
     let failover = role(&cluster, "failover")?;
     kill(failover, Signal::SIGSTOP)?;
     kill(role(&cluster, "snmp")?, Signal::SIGKILL)?;
-    logs(&cluster, "accepted the registration", at)?;
+    wait_for_log(&cluster, "accepted the registration", at)?;
     kill(failover, Signal::SIGKILL)?;
     cluster.node(1).command("ip link set eth1 down")?;
-    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 3")?;
+    wait_for_trap(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 3")?;
     assert_eq!(backups()?, before, "the group was BACKUP seconds ago");
     Ok(())
 }
 
 fn hanging(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
-    let shows = |state| serves(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3", state);
+    let shows = |state| wait_for_value(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3", state);
     shows("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;
     kill(failover, Signal::SIGSTOP)?;
@@ -377,23 +378,23 @@ fn hanging(standfast: &Subject) -> Outcome {
 /// The first response with the new configuration still has the previous state.
 fn slow_reload(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
-    let answer_with = |what: &str| {
+    let response_with = |what: &str| {
         // `routerId` and the state of the group.
         let line = "env MIBS= snmpget -v2c -cpublic -t30 -r0 -Ov 127.0.0.1 \
                     .1.3.6.1.4.1.9586.100.5.1.2.0 .1.3.6.1.4.1.9586.100.5.2.1.1.3.1";
         let words: Vec<_> = line.split(' ').collect();
-        let ask = || contains(cluster.node(1).told(&words).unwrap_or_default(), what);
-        cluster.until(&format!("a response has {what}"), ask)
+        let query = || contains(cluster.node(1).output(&words).unwrap_or_default(), what);
+        cluster.until(&format!("a response has {what}"), query)
     };
-    answer_with("INTEGER: 2")?;
+    response_with("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;
     cluster.node(1).write("/run/keepalived.conf", &config(100).replace("lb1", "lb2"))?;
     kill(failover, Signal::SIGSTOP)?;
     cluster.program(1, "keepalived")?.reload();
-    logs(&cluster, "Reloading ...", Duration::ZERO)?;
-    let answer = answer_with("lb2")?;
+    wait_for_log(&cluster, "Reloading ...", Duration::ZERO)?;
+    let response = response_with("lb2")?;
     kill(failover, Signal::SIGCONT)?;
-    assert!(answer.contains("INTEGER: 2"), "{answer}");
+    assert!(response.contains("INTEGER: 2"), "{response}");
     Ok(())
 }
 
@@ -404,7 +405,7 @@ fn all_signalled(standfast: &Subject) -> Outcome {
         // It may have ended already.
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
-    told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")
+    wait_for_trap(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 5")
 }
 
 /// The roles receive a configuration one after the other. A router in FAULT makes no second transition that could send
@@ -419,9 +420,9 @@ fn new_routers(standfast: &Subject) -> Outcome {
         cluster.node(1).write("/run/keepalived.conf", &text)?;
         kill(snmp, Signal::SIGSTOP)?;
         cluster.program(1, "keepalived")?.reload();
-        logs(&cluster, &format!("(r{vrid}) Entering FAULT"), Duration::ZERO)?;
+        wait_for_log(&cluster, &format!("(r{vrid}) Entering FAULT"), Duration::ZERO)?;
         kill(snmp, Signal::SIGCONT)?;
-        told(&cluster, &format!("STRING: \"r{vrid}\""))?;
+        wait_for_trap(&cluster, &format!("STRING: \"r{vrid}\""))?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::io::{stdin, stdout};
 use std::process::ExitCode;
 
 use standfast_lab::subject::Subject;
-use standfast_lab::{LabError, demo, enter_known_as, interactive, scenario};
+use standfast_lab::{LabError, demo, enter_with_pid_file, interactive, scenario};
 
 fn main() -> ExitCode {
     match run() {
@@ -19,17 +19,17 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), LabError> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let keepalived = || Subject::keepalived().ok_or_else(|| LabError::Gone("Keepalived".into()));
-    match words.as_slice() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let keepalived = || Subject::keepalived().ok_or_else(|| LabError::Missing("Keepalived".into()));
+    match args.as_slice() {
         ["demo"] => {
-            enter_known_as(None)?;
+            enter_with_pid_file(None)?;
             let subject = keepalived()?;
             demo::run(&subject, &subject, &mut stdout()).map(drop)
         }
         ["lab"] => {
-            enter_known_as(Some(&interactive::register()))?;
+            enter_with_pid_file(Some(&interactive::pid_file()))?;
             let subject = keepalived()?;
             interactive::run(
                 &scenario::ALL[0],
@@ -42,6 +42,6 @@ fn run() -> Result<(), LabError> {
             let command: Vec<String> = command.iter().map(ToString::to_string).collect();
             Err(interactive::join(machine, &command))
         }
-        _ => Err(LabError::Gone("an argument (demo, lab or shell)".into())),
+        _ => Err(LabError::Missing("an argument (demo, lab or shell)".into())),
     }
 }

@@ -22,7 +22,7 @@ use crate::{Clock, LabError, Namespace};
 
 /// A frame that a machine sent to the switch.
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct CapturedFrame {
     /// The kernel's timestamp, on the lab's clock.
     pub at: Duration,
     /// The machine that sent it.
@@ -56,15 +56,15 @@ impl Capture {
         switch: &Namespace,
         ports: Vec<Port>,
         clock: Clock,
-        journal: Journal<Seen>,
+        journal: Journal<CapturedFrame>,
     ) -> Result<Self, LabError> {
         let stop = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&stop);
+        let thread_stop = Arc::clone(&stop);
         let thread = switch
             .run(move || {
                 let socket = open()?;
                 Ok(thread::spawn(move || {
-                    while !flag.load(Ordering::Relaxed) {
+                    while !thread_stop.load(Ordering::Relaxed) {
                         receive(&socket, &ports, clock, &journal);
                     }
                 }))
@@ -92,14 +92,14 @@ fn open() -> Result<OwnedFd, Errno> {
     setsockopt(&socket, sockopt::ReceiveTimestampns, &true)?;
     setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))?;
     // Forcing the size needs privileges in the initial user namespace. Otherwise the system's limit applies.
-    let wanted = 64 << 20;
-    if setsockopt(&socket, sockopt::RcvBufForce, &wanted).is_err() {
-        setsockopt(&socket, sockopt::RcvBuf, &wanted)?;
+    let size = 64 << 20;
+    if setsockopt(&socket, sockopt::RcvBufForce, &size).is_err() {
+        setsockopt(&socket, sockopt::RcvBuf, &size)?;
     }
     Ok(socket)
 }
 
-fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<Seen>) {
+fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<CapturedFrame>) {
     let mut buffer = [0_u8; 2048];
     let mut control = cmsg_space!(TimeSpec);
     let mut parts = [IoSliceMut::new(&mut buffer)];
@@ -125,6 +125,6 @@ fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<See
     }
     let Some(port) = ports.iter().find(|port| port.index == from.ifindex()) else { return };
     if let Some(packet) = buffer.get(..length).and_then(parse) {
-        journal.push(Seen { at, node: port.node.clone(), link: port.link, packet });
+        journal.push(CapturedFrame { at, node: port.node.clone(), link: port.link, packet });
     }
 }

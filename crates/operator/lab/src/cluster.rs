@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::command::{Ended, Running};
+use crate::command::{CommandOutput, Running};
 use crate::daemon::Daemon;
 use crate::host::PACKAGES;
 use crate::journal::{Observation, wait_for};
@@ -17,7 +17,7 @@ use crate::{Lab, LabError, Namespace, Plan, packages};
 /// The timeout of every wait in a scenario.
 pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// A lab of hosts ([`crate::Namespace::settle`]) and their programs. Dropping it stops everything.
+/// A lab of hosts ([`crate::Namespace::make_host`]) and their programs. Dropping it stops everything.
 #[derive(Debug)]
 pub struct Cluster {
     // Dropped before the lab, because the programs run on its machines.
@@ -44,18 +44,18 @@ impl Cluster {
     ) -> Result<Self, LabError> {
         let mut binds = binds_of(subjects.iter().copied());
         binds.extend(packages.map(|folder| (folder, PACKAGES.to_owned())));
-        Self::of(Plan { nodes, links: 1 }, &binds)
+        Self::from_plan(Plan { nodes, links: 1 }, &binds)
     }
 
     /// As [`Cluster::build`], without packages, and with `links` links between all hosts.
-    pub fn wired(nodes: usize, links: usize, subjects: &[&Subject]) -> Result<Self, LabError> {
-        Self::of(Plan { nodes, links }, &binds_of(subjects.iter().copied()))
+    pub fn with_links(nodes: usize, links: usize, subjects: &[&Subject]) -> Result<Self, LabError> {
+        Self::from_plan(Plan { nodes, links }, &binds_of(subjects.iter().copied()))
     }
 
-    fn of(plan: Plan, binds: &[(PathBuf, String)]) -> Result<Self, LabError> {
+    fn from_plan(plan: Plan, binds: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let lab = Lab::build_with(plan, binds)?;
         for machine in lab.nodes().iter().chain([lab.client()]) {
-            machine.settle()?;
+            machine.make_host()?;
         }
         Ok(Self { programs: Vec::new(), lab })
     }
@@ -85,7 +85,7 @@ impl Cluster {
         keepalived_conf: &str,
         haproxy_cfg: &str,
     ) -> Result<(), LabError> {
-        let daemon = daemon.at_home();
+        let daemon = daemon.with_standard_config();
         // The proxy reads it too: for the virtual IPs that it may bind, and for webhooks.
         self.node(number).write(&daemon.config, keepalived_conf)?;
         self.start(number, &daemon.proxy()?, haproxy_cfg)?;
@@ -99,18 +99,19 @@ impl Cluster {
         subject: &Subject,
         config: &str,
     ) -> Result<&Daemon, LabError> {
-        self.programs
-            .retain(|(machine, it)| *machine != number || it.subject().called != subject.called);
+        self.programs.retain(|(machine, it)| {
+            *machine != number || it.subject().process_name != subject.process_name
+        });
         let machine = self.lab.node(number);
         let daemon = Daemon::start(machine, subject, config, None, self.lab.clock())?;
         daemon.wait_ready(machine, LIMIT)?;
         self.programs.push((number, daemon));
-        self.program(number, &subject.called)
+        self.program(number, &subject.process_name)
     }
 
     /// Restarts a program with the current content of its configuration file.
-    pub fn restart(&mut self, number: usize, called: &str) -> Result<&Daemon, LabError> {
-        let subject = self.program(number, called)?.subject().clone();
+    pub fn restart(&mut self, number: usize, process_name: &str) -> Result<&Daemon, LabError> {
+        let subject = self.program(number, process_name)?.subject().clone();
         let config = self.lab.read(number, &subject.config);
         self.start(number, &subject, &config)
     }
@@ -120,9 +121,11 @@ impl Cluster {
         let at = self.lab.pull(number, 0)?;
         self.lab.node(number).power_off();
         for daemon in self.on(number) {
-            daemon.wait_exit(LIMIT).ok_or_else(|| self.late(&format!("n{number} is off")))?;
+            daemon
+                .wait_exit(LIMIT)
+                .ok_or_else(|| self.timeout_error(&format!("n{number} is off")))?;
         }
-        self.lab.readdress(number)?;
+        self.lab.reset_addresses(number)?;
         Ok(at)
     }
 
@@ -130,14 +133,15 @@ impl Cluster {
     pub fn power_on(&mut self, number: usize) -> Result<(), LabError> {
         self.lab.node(number).boot()?;
         self.lab.plug(number, 0)?;
-        let programs: Vec<String> = self.on(number).map(|it| it.subject().called.clone()).collect();
-        programs.iter().try_for_each(|called| self.restart(number, called).map(drop))
+        let programs: Vec<String> =
+            self.on(number).map(|it| it.subject().process_name.clone()).collect();
+        programs.iter().try_for_each(|process_name| self.restart(number, process_name).map(drop))
     }
 
     /// A running or exited program of machine `number`, such as `keepalived` or `haproxy`.
-    pub fn program(&self, number: usize, called: &str) -> Result<&Daemon, LabError> {
-        let found = self.on(number).find(|it| it.subject().called == called);
-        found.ok_or_else(|| LabError::Gone(format!("{called} on n{number}")))
+    pub fn program(&self, number: usize, process_name: &str) -> Result<&Daemon, LabError> {
+        let found = self.on(number).find(|it| it.subject().process_name == process_name);
+        found.ok_or_else(|| LabError::Missing(format!("{process_name} on n{number}")))
     }
 
     /// All programs of machine `number`.
@@ -151,20 +155,22 @@ impl Cluster {
     }
 
     /// As [`Cluster::spawn`], but waits until the command exits.
-    pub fn run(&self, number: usize, arguments: &str) -> Result<Ended, LabError> {
-        self.spawn(number, arguments)?.end()
+    pub fn run(&self, number: usize, arguments: &str) -> Result<CommandOutput, LabError> {
+        self.spawn(number, arguments)?.wait()
     }
 
     /// Waits until a program of machine `number` logs `text`, after `since`.
     pub fn wait_line(
         &self,
         number: usize,
-        called: &str,
+        process_name: &str,
         text: &str,
         since: Duration,
     ) -> Result<(), LabError> {
-        let line = self.program(number, called)?.wait_line(text, since, LIMIT);
-        line.map(drop).ok_or_else(|| self.late(&format!("{called} on n{number} logs `{text}`")))
+        let line = self.program(number, process_name)?.wait_line(text, since, LIMIT);
+        line.map(drop).ok_or_else(|| {
+            self.timeout_error(&format!("{process_name} on n{number} logs `{text}`"))
+        })
     }
 
     /// Waits until machine `number` gets `address` after `since`, and returns the time.
@@ -176,7 +182,7 @@ impl Cluster {
     ) -> Result<Duration, LabError> {
         self.lab
             .wait_address(number, address, true, since, LIMIT)
-            .ok_or_else(|| self.late(&format!("n{number} gets {address}")))
+            .ok_or_else(|| self.timeout_error(&format!("n{number} gets {address}")))
     }
 
     /// [`wait_for`], at most [`LIMIT`]. The error has the logs of all programs.
@@ -186,15 +192,15 @@ impl Cluster {
         probe: impl FnMut() -> O,
     ) -> Result<O::Found, LabError> {
         wait_for(what, LIMIT, probe).map_err(|error| match error {
-            LabError::Late { what, .. } => self.late(&what),
+            LabError::Timeout { what, .. } => self.timeout_error(&what),
             other => other,
         })
     }
 
     /// A timeout error for the condition `what`, with the logs of all programs.
     #[must_use]
-    pub fn late(&self, what: &str) -> LabError {
-        LabError::Late { what: what.to_owned() + &self.logs(), limit: LIMIT }
+    pub fn timeout_error(&self, what: &str) -> LabError {
+        LabError::Timeout { what: what.to_owned() + &self.logs(), limit: LIMIT }
     }
 
     /// The last lines of each program's log.
@@ -202,8 +208,8 @@ impl Cluster {
     pub fn logs(&self) -> String {
         let mut logs = String::new();
         for (number, daemon) in &self.programs {
-            let called = &daemon.subject().called;
-            let _ = write!(logs, "\nlog of {called} on n{number}:\n{}", daemon.tail(25));
+            let process_name = &daemon.subject().process_name;
+            let _ = write!(logs, "\nlog of {process_name} on n{number}:\n{}", daemon.tail(25));
         }
         logs
     }

@@ -28,20 +28,20 @@ impl<'a> Running<'a> {
     }
 
     /// Waits until the command has printed `text`.
-    pub fn prints(&self, text: &str) -> Result<(), LabError> {
+    pub fn wait_for_output(&self, text: &str) -> Result<(), LabError> {
         let what = format!("the command prints `{text}`");
         self.cluster.until(&what, || contains(self.output(), text)).map(drop)
     }
 
     /// Waits until the command exits.
-    pub fn end(self) -> Result<Ended, LabError> {
-        let ended = |output: &str| {
+    pub fn wait(self) -> Result<CommandOutput, LabError> {
+        let parse = |output: &str| {
             let (text, status) = output.strip_suffix('\n')?.rsplit_once("exit ")?;
-            Some(Ended { status: status.parse().ok()?, text: text.to_owned() })
+            Some(CommandOutput { status: status.parse().ok()?, text: text.to_owned() })
         };
         self.cluster.until("the command ends", || {
             let output = self.output();
-            ended(&output).ok_or(output)
+            parse(&output).ok_or(output)
         })
     }
 
@@ -52,20 +52,20 @@ impl<'a> Running<'a> {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     pub status: u8,
     /// Standard output and standard error.
     pub text: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// Returns the output.
     ///
     /// # Panics
     ///
     /// Unless the exit status is `status` and the output has all of `parts`.
     #[track_caller]
-    pub fn is(self, status: u8, parts: &[&str]) -> String {
+    pub fn assert_exit(self, status: u8, parts: &[&str]) -> String {
         assert_eq!(self.status, status, "{}", self.text);
         for part in parts {
             assert!(self.text.contains(part), "`{part}` is not in:\n{}", self.text);

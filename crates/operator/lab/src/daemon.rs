@@ -77,7 +77,7 @@ impl Daemon {
         namespace.write(&subject.config, config)?;
         let what = format!("start {subject} in {}", namespace.name());
         let mut command = Command::new(format!("/run/lab/{subject}"));
-        command.arg0(&subject.called).args(&subject.arguments);
+        command.arg0(&subject.process_name).args(&subject.arguments);
         match options {
             Some(options) => command.args(options),
             None => command.args(&subject.options),
@@ -91,12 +91,12 @@ impl Daemon {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0);
-        if !namespace.is_settled() {
+        if !namespace.is_host() {
             command.env("STATE_DIRECTORY", STATE);
         }
         let started = clock.now();
         let mut child = namespace
-            .starting(move || command.spawn())
+            .in_pid_namespace(move || command.spawn())
             .map_err(|source| LabError::Io { what, source })?;
         let log = Journal::default();
         if let Some(stream) = child.stdout.take() {
@@ -106,7 +106,7 @@ impl Daemon {
             read_lines(stream, clock, log.clone());
         }
         if let Some(logs) = COLLECTOR.with_borrow(Clone::clone) {
-            logs.0.push((format!("{} on {}", subject.called, namespace.name()), log.clone()));
+            logs.0.push((format!("{} on {}", subject.process_name, namespace.name()), log.clone()));
         }
         Ok(Self { subject: subject.clone(), child: Mutex::new(child), log, started, clock })
     }
@@ -149,7 +149,7 @@ impl Daemon {
 
     /// Waits until the daemon is ready on `machine`. Fails if it exits first, or after `limit`.
     pub fn wait_ready(&self, machine: &Namespace, limit: Duration) -> Result<(), LabError> {
-        let mut ended = None;
+        let mut exited_at = None;
         let ready = wait_until(limit, || {
             if self.is_ready(machine, limit) {
                 return Some(true);
@@ -158,16 +158,16 @@ impl Daemon {
                 return None;
             }
             // Its last lines reach the log a moment after the exit.
-            let since = ended.get_or_insert_with(Instant::now);
+            let since = exited_at.get_or_insert_with(Instant::now);
             (since.elapsed() > Duration::from_millis(100)).then_some(false)
         });
         let program = self.subject.to_string();
         match ready {
             Some(true) => Ok(()),
-            Some(false) => Err(LabError::Ended { program, log: self.tail(12) }),
+            Some(false) => Err(LabError::Exited { program, log: self.tail(12) }),
             None => {
                 let what = format!("{program} is ready, its log:\n{}", self.tail(12));
-                Err(LabError::Late { what, limit })
+                Err(LabError::Timeout { what, limit })
             }
         }
     }
@@ -176,7 +176,7 @@ impl Daemon {
         match &self.subject.ready {
             Ready::Line(text) => self.wait_line(text, self.started, Duration::ZERO).is_some(),
             Ready::File(path) => !machine.read(path).is_empty(),
-            Ready::Answer(address) => {
+            Ready::Listening(address) => {
                 let address = *address;
                 machine.run(move || TcpStream::connect_timeout(&address, limit).is_ok())
             }
@@ -192,13 +192,13 @@ impl Daemon {
     ///
     /// Returns the exit status and the time taken, or `None` if it had to be killed.
     pub fn stop(&self, limit: Duration) -> Option<(ExitStatus, Duration)> {
-        let begin = Instant::now();
+        let start = Instant::now();
         self.signal(self.subject.stop);
         let status = self.wait_exit(limit);
         if status.is_none() {
             self.kill_tree();
         }
-        status.map(|status| (status, begin.elapsed()))
+        status.map(|status| (status, start.elapsed()))
     }
 
     /// Waits until the parent process exits.
@@ -296,7 +296,7 @@ impl Drop for Daemon {
 }
 
 fn tail(log: &Journal<LogLine>, count: usize) -> String {
-    log.look(|lines| {
+    log.with_entries(|lines| {
         let from = lines.len().saturating_sub(count);
         lines[from..]
             .iter()

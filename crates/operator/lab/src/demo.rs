@@ -42,41 +42,41 @@ pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
 pub const INSTANCE: &str = "WEB";
 
 /// The interval between the client's pings.
-const PACE: Duration = Duration::from_millis(1);
+const PING_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The pause between the client's HTTP requests.
-const PAUSE: Duration = Duration::from_millis(10);
+const REQUEST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The impact of an event on the client.
 #[derive(Debug, Clone, Copy)]
-pub struct Noticed {
+pub struct Impact {
     /// The longest time without a ping reply.
-    pub silent: Duration,
+    pub ping_outage: Duration,
     /// The number of failed HTTP requests.
     pub failed: usize,
     /// The longest time without an HTTP response.
-    pub without: Duration,
+    pub http_outage: Duration,
 }
 
 /// The impact of each event on the client.
 #[derive(Debug, Clone, Copy)]
 pub struct Report {
     /// The master handed over during a download, and took the address back. Only in a group.
-    pub handover: Option<Noticed>,
+    pub handover: Option<Impact>,
     /// A web server was killed.
-    pub server: Noticed,
+    pub server: Impact,
     /// The worker of the master's proxy was killed. HAProxy then exits, and Standfast starts a new worker.
-    pub worker: Option<Noticed>,
+    pub worker: Option<Impact>,
     /// The master's proxy was killed.
-    pub proxy: Noticed,
+    pub proxy: Impact,
     /// The master's cable was pulled.
-    pub cable: Noticed,
+    pub cable: Impact,
     /// The old master took over again.
-    pub comeback: Noticed,
+    pub failback: Impact,
     /// The proxy read a new file.
-    pub reload: Noticed,
+    pub reload: Impact,
     /// The master was stopped as planned.
-    pub stop: Noticed,
+    pub stop: Impact,
 }
 
 /// Runs the demo with `first` on n1 and `second` on n2, and describes it on `out` in lines of at most 80 columns. The
@@ -120,7 +120,7 @@ pub(crate) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     download::serve(cluster.lab().node(3))?;
     let is_group = subjects.iter().all(|it| it.is_standfast());
     for (number, (subject, proxy)) in (1..).zip(subjects.into_iter().zip(&proxies)) {
-        let daemon = subject.at_home();
+        let daemon = subject.with_standard_config();
         let mut config = configuration(number, &daemon);
         if is_group {
             group::write_token(cluster.lab().node(number), group::TOKEN)?;
@@ -165,29 +165,29 @@ impl Client {
         let lab = cluster.lab();
         let mut browser = Browser::new((VIP, 80).into());
         Ok(Self {
-            meter: lab.meter(VIP.into(), PACE)?,
-            visitor: Visitor::start(lab, lab.client(), PAUSE, move || browser.page()),
+            meter: lab.meter(VIP.into(), PING_INTERVAL)?,
+            visitor: Visitor::start(lab, lab.client(), REQUEST_PAUSE, move || browser.page()),
         })
     }
 
     /// Waits until the client gets responses again, and a little longer, to include a second gap caused by the same
     /// event. Returns the impact since `event`.
-    fn settled(
+    fn wait_for_recovery(
         &self,
         cluster: &Cluster,
         event: Duration,
         since: Duration,
-    ) -> Result<Noticed, LabError> {
+    ) -> Result<Impact, LabError> {
         let after = since + Duration::from_millis(300);
-        let answers = self.meter.wait_answer(after, LIMIT).is_some()
+        let has_recovered = self.meter.wait_reply(after, LIMIT).is_some()
             && self.visitor.wait(after, LIMIT, |_| true).is_some();
-        if !answers {
-            let complaint = self.visitor.complaint().unwrap_or_default();
-            return Err(cluster.late(&format!("the client gets a page ({complaint})")));
+        if !has_recovered {
+            let error = self.visitor.last_error().unwrap_or_default();
+            return Err(cluster.timeout_error(&format!("the client gets a page ({error})")));
         }
-        let pages = self.visitor.noticed(event);
-        let silent = self.meter.outage_since(event).longest;
-        Ok(Noticed { silent, failed: pages.failed, without: pages.longest })
+        let pages = self.visitor.impact(event);
+        let ping_outage = self.meter.outage_since(event).longest;
+        Ok(Impact { ping_outage, failed: pages.failed, http_outage: pages.longest })
     }
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     let started = cluster.program(1, "keepalived")?.started();
     let held = cluster.wait_holder(1, VIP.into(), started)?;
     let client = Client::start(cluster)?;
-    client.settled(cluster, held, held)?;
+    client.wait_for_recovery(cluster, held, held)?;
     narrator
         .line(&format!("n1 received no adverts for {} and became master.", span(held - started)))?;
     narrator.line(&format!("{VIP} is on n1. From now on the client pings it 1,000 times"))?;
@@ -221,7 +221,7 @@ pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     narrator.step("The cable of n1 is pulled")?;
     let cable = pull_cable(cluster, &client, narrator)?;
     narrator.step("The cable is plugged back in")?;
-    let comeback = plug_cable(cluster, &client, narrator)?;
+    let failback = plug_cable(cluster, &client, narrator)?;
     narrator.step("The proxy reloads a new configuration")?;
     let reload = reload(cluster, &client, narrator)?;
     narrator.step("n1 is stopped as planned (SIGTERM)")?;
@@ -229,7 +229,7 @@ pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     narrator.step("Who is master now, and why?")?;
     explain(cluster, narrator)?;
 
-    let report = Report { handover, server, worker, proxy, cable, comeback, reload, stop };
+    let report = Report { handover, server, worker, proxy, cable, failback, reload, stop };
     narrator.line("")?;
     narrator.line("Client impact             ping outage      HTTP outage      failed requests")?;
     let rows = [
@@ -238,13 +238,13 @@ pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
         ("the worker was killed", worker),
         ("the proxy was killed", Some(proxy)),
         ("the cable was pulled", Some(cable)),
-        ("n1 came back", Some(comeback)),
+        ("n1 came back", Some(failback)),
         ("the proxy was reloaded", Some(reload)),
         ("n1 was stopped", Some(stop)),
     ];
     for (event, it) in rows.into_iter().filter_map(|(event, it)| Some((event, it?))) {
-        let (silent, without) = (span(it.silent), span(it.without));
-        narrator.line(&format!("{event:<25} {silent:<16} {without:<16} {}", it.failed))?;
+        let (ping_outage, http_outage) = (span(it.ping_outage), span(it.http_outage));
+        narrator.line(&format!("{event:<25} {ping_outage:<16} {http_outage:<16} {}", it.failed))?;
     }
     Ok(report)
 }
@@ -253,7 +253,7 @@ fn hand_over(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let (lab, size) = (cluster.lab(), download::MEGABYTES);
     let download = Download::start(lab.client(), (VIP, 80).into())?;
     narrator.line(&format!(
@@ -267,117 +267,117 @@ fn hand_over(
     let undone = lab.now();
     narrator.command(cluster, 1, &format!("handover {INSTANCE} --undo"))?;
     let back = cluster.wait_holder(1, VIP.into(), undone)?;
-    let noticed = client.settled(cluster, started, back)?;
-    narrator.line(&format!("n1 has the address again. {}", pages(noticed)))?;
-    Ok(noticed)
+    let impact = client.wait_for_recovery(cluster, started, back)?;
+    narrator.line(&format!("n1 has the address again. {}", describe_failures(impact)))?;
+    Ok(impact)
 }
 
 fn kill_server(
     cluster: &mut Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let killed = cluster.lab().now();
     cluster.program(4, "haproxy")?.kill_tree();
     let down = cluster
         .program(1, "haproxy")?
         .wait_line("web4 is DOWN", killed, LIMIT)
-        .ok_or_else(|| cluster.late("the proxy marks the server down"))?
+        .ok_or_else(|| cluster.timeout_error("the proxy marks the server down"))?
         .at;
-    let noticed = client.settled(cluster, killed, down)?;
+    let impact = client.wait_for_recovery(cluster, killed, down)?;
     narrator
         .line("The proxy retries refused connections on the other server. Two failed checks")?;
     narrator.line(&format!(
         "mark n4 down after {}. {}",
         span(down.saturating_sub(killed)),
-        pages(noticed)
+        describe_failures(impact)
     ))?;
     cluster.restart(4, "haproxy")?;
-    Ok(noticed)
+    Ok(impact)
 }
 
 fn kill_worker(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let killed = cluster.lab().now();
     let proxy = cluster.program(1, "haproxy")?;
     for worker in proxy.roles() {
         let _ = kill(Pid::from_raw(worker), Signal::SIGKILL);
     }
-    let serves = proxy
+    let ready = proxy
         .wait_line("Loading success", killed, LIMIT)
-        .ok_or_else(|| cluster.late("a new worker starts"))?
+        .ok_or_else(|| cluster.timeout_error("a new worker starts"))?
         .at;
-    let noticed = client.settled(cluster, killed, serves)?;
+    let impact = client.wait_for_recovery(cluster, killed, ready)?;
     narrator.line(&format!(
         "The master process started a new worker with the same sockets after {}.",
-        span(serves.saturating_sub(killed))
+        span(ready.saturating_sub(killed))
     ))?;
-    narrator.line(&pages(noticed))?;
-    Ok(noticed)
+    narrator.line(&describe_failures(impact))?;
+    Ok(impact)
 }
 
 fn kill_proxy(
     cluster: &mut Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let killed = cluster.lab().now();
     cluster.program(1, "haproxy")?.kill_tree();
     let taken = cluster.wait_holder(2, VIP.into(), killed)?;
-    let noticed = client.settled(cluster, killed, taken)?;
+    let impact = client.wait_for_recovery(cluster, killed, taken)?;
     narrator.line("n1 released the address because its proxy died (`track_proxy`, or a script")?;
     let after = span(taken - killed);
     narrator.line(&format!("with Keepalived). n2 took over {after} after the kill."))?;
-    narrator.line(&pages(noticed))?;
+    narrator.line(&describe_failures(impact))?;
     let started = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
     let back = cluster.wait_holder(1, VIP.into(), started)?;
-    client.settled(cluster, started, back)?;
+    client.wait_for_recovery(cluster, started, back)?;
     narrator.line("The proxy is restarted, and n1 takes the address back.")?;
-    Ok(noticed)
+    Ok(impact)
 }
 
 fn pull_cable(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let pulled = cluster.lab().pull(1, 0)?;
     let taken = cluster.wait_holder(2, VIP.into(), pulled)?;
-    let noticed = client.settled(cluster, pulled, taken)?;
+    let impact = client.wait_for_recovery(cluster, pulled, taken)?;
     narrator.line(&format!(
         "n2 stopped receiving adverts from n1 and took over after {}.",
         span(taken - pulled)
     ))?;
-    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
-    Ok(noticed)
+    narrator.line(&format!("The client saw an outage of {}.", span(impact.ping_outage)))?;
+    Ok(impact)
 }
 
 fn plug_cable(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let plugged = cluster.lab().plug(1, 0)?;
     let back = cluster.wait_holder(1, VIP.into(), plugged)?;
     cluster
         .lab()
         .wait_address(2, VIP.into(), false, plugged, LIMIT)
-        .ok_or_else(|| cluster.late("n2 releases the address"))?;
-    let noticed = client.settled(cluster, plugged, back)?;
+        .ok_or_else(|| cluster.timeout_error("n2 releases the address"))?;
+    let impact = client.wait_for_recovery(cluster, plugged, back)?;
     narrator.line(&format!("n1 waited {}, then took the address back.", span(back - plugged)))?;
-    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
-    Ok(noticed)
+    narrator.line(&format!("The client saw an outage of {}.", span(impact.ping_outage)))?;
+    Ok(impact)
 }
 
 fn reload(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let proxy = cluster.program(1, "haproxy")?;
     let shorter: Vec<&str> = PROXY.lines().filter(|line| !line.contains("server web4")).collect();
     cluster.lab().write(1, &proxy.subject().config, &(shorter.join("\n") + "\n"))?;
@@ -385,35 +385,35 @@ fn reload(
     proxy.reload();
     proxy
         .wait_line("Loading success", reloaded, LIMIT)
-        .ok_or_else(|| cluster.late("the proxy reloads its configuration"))?;
+        .ok_or_else(|| cluster.timeout_error("the proxy reloads its configuration"))?;
     let read = cluster.lab().now();
-    let noticed = client.settled(cluster, reloaded, read)?;
+    let impact = client.wait_for_recovery(cluster, reloaded, read)?;
     let all = client.visitor.next(10, read, LIMIT).unwrap_or_default();
     if all.iter().any(|page| page != "198.51.100.3") {
-        return Err(cluster.late("all pages come from n3"));
+        return Err(cluster.timeout_error("all pages come from n3"));
     }
     narrator.line("n4 is removed from haproxy.cfg. After SIGUSR2, all pages come from n3.")?;
-    narrator.line(&pages(noticed))?;
-    Ok(noticed)
+    narrator.line(&describe_failures(impact))?;
+    Ok(impact)
 }
 
 fn stop(
     cluster: &Cluster,
     client: &Client,
     narrator: &mut Narrator<'_>,
-) -> Result<Noticed, LabError> {
+) -> Result<Impact, LabError> {
     let stopping = cluster.lab().now();
     let stopped = cluster.program(1, "keepalived")?.stop(LIMIT);
     let taken = cluster.wait_holder(2, VIP.into(), stopping)?;
-    let noticed = client.settled(cluster, stopping, taken)?;
-    stopped.ok_or_else(|| cluster.late("n1 ends"))?;
+    let impact = client.wait_for_recovery(cluster, stopping, taken)?;
+    stopped.ok_or_else(|| cluster.timeout_error("n1 ends"))?;
     narrator.line("n1 sent an advert with priority 0, so n2 did not wait for its timer.")?;
     narrator.line(&format!("n2 took over after {}.", span(taken - stopping)))?;
-    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
-    if noticed.failed > 0 {
+    narrator.line(&format!("The client saw an outage of {}.", span(impact.ping_outage)))?;
+    if impact.failed > 0 {
         narrator.line("Requests that n1 was serving at that moment failed.")?;
     }
-    Ok(noticed)
+    Ok(impact)
 }
 
 /// Prints n2's own explanation of its state.
@@ -424,10 +424,10 @@ fn explain(cluster: &Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabErro
     narrator.command(cluster, 2, &format!("explain {INSTANCE}"))
 }
 
-fn pages(noticed: Noticed) -> String {
-    match noticed.failed {
+fn describe_failures(impact: Impact) -> String {
+    match impact.failed {
         0 => "No request failed.".to_owned(),
         1 => "1 request failed.".to_owned(),
-        many => format!("{many} requests failed within {}.", span(noticed.without)),
+        many => format!("{many} requests failed within {}.", span(impact.http_outage)),
     }
 }

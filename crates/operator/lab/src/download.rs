@@ -67,7 +67,7 @@ impl Download {
 
     /// Waits until the whole file has arrived unchanged.
     pub(crate) fn finish(self) -> Result<(), LabError> {
-        self.0.join().map_err(|_| LabError::Gone("the download".into()))?.map_err(failed)
+        self.0.join().map_err(|_| LabError::Missing("the download".into()))?.map_err(failed)
     }
 }
 

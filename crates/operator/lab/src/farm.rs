@@ -8,7 +8,7 @@
 //!                     r1 .11     r2 .12 …   default route: the director
 //! ```
 //!
-//! With NAT, responses go back through the director. With DR and tunnels ([`Farm::direct`]) the real
+//! With NAT, responses go back through the director. With DR and tunnels ([`Farm::enable_direct_routing`]) the real
 //! servers have the VIP themselves and respond to the client directly, over the back network.
 
 use std::fmt::Write as _;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::daemon::Daemon;
-use crate::enclosure::FILES;
+use crate::sandbox::FILES;
 use crate::subject::Subject;
 use crate::{Clock, LabError, Namespace};
 
@@ -37,12 +37,12 @@ pub struct Farm {
     // Fields are dropped in order, so the users of a machine come before it.
     daemon: Option<Daemon>,
     director: Namespace,
-    others: Option<Others>,
+    others: Option<OtherMachines>,
     _base: TempDir,
 }
 
 #[derive(Debug)]
-struct Others {
+struct OtherMachines {
     client: Namespace,
     reals: Vec<Namespace>,
     _switch: Namespace,
@@ -51,8 +51,8 @@ struct Others {
 impl Farm {
     /// A director alone, with only a loopback interface. That is enough to see which table a configuration produces.
     pub fn director_only() -> Result<Self, LabError> {
-        let base = home()?;
-        let director = make(base.path(), "director")?;
+        let base = create_base_directory()?;
+        let director = create_machine(base.path(), "director")?;
         // Without any route the kernel treats every destination as a broadcast address.
         director.command("ip link set lo up")?;
         Ok(Self { clock: Clock::start(), daemon: None, director, others: None, _base: base })
@@ -60,16 +60,17 @@ impl Farm {
 
     /// A whole farm with `count` real servers (at most 80), set up for NAT.
     pub fn build(count: usize) -> Result<Self, LabError> {
-        let base = home()?;
-        let make = |name: &str| make(base.path(), name);
-        let switch = make("switch")?;
-        let director = make("director")?;
-        let client = make("client")?;
+        let base = create_base_directory()?;
+        let create_machine = |name: &str| create_machine(base.path(), name);
+        let switch = create_machine("switch")?;
+        let director = create_machine("director")?;
+        let client = create_machine("client")?;
         let names = (1..=count).map(|number| format!("r{number}"));
-        let reals: Vec<Namespace> = names.map(|name| make(&name)).collect::<Result<_, _>>()?;
+        let reals: Vec<Namespace> =
+            names.map(|name| create_machine(&name)).collect::<Result<_, _>>()?;
         let machines = || [&director, &client].into_iter().chain(&reals);
         for machine in machines() {
-            settle(machine)?;
+            set_sysctls(machine)?;
         }
         let mut wiring = String::new();
         for network in ["front", "back"] {
@@ -87,7 +88,7 @@ impl Farm {
                 let _ = writeln!(wiring, "link set {port} master {network} up");
             }
         }
-        switch.feed(&["ip", "-batch", "-"], &wiring)?;
+        switch.run_with_input(&["ip", "-batch", "-"], &wiring)?;
         for (index, machine) in machines().enumerate() {
             let batch = match index {
                 0 => format!(
@@ -101,16 +102,16 @@ impl Farm {
                     interface("back", 9 + index)
                 ),
             };
-            machine.feed(&["ip", "-batch", "-"], &format!("link set lo up\n{batch}"))?;
+            machine.run_with_input(&["ip", "-batch", "-"], &format!("link set lo up\n{batch}"))?;
         }
-        let others = Some(Others { client, reals, _switch: switch });
+        let others = Some(OtherMachines { client, reals, _switch: switch });
         Ok(Self { clock: Clock::start(), daemon: None, director, others, _base: base })
     }
 
     /// Makes real server `number` respond to clients directly, as DR and tunnels require. It gets the VIPs without
     /// announcing them, and a route to the client that bypasses the director. The VIPs go on `interface`: `lo` or a
     /// tunnel endpoint.
-    pub fn direct(&self, number: usize, interface: &str) -> Result<(), LabError> {
+    pub fn enable_direct_routing(&self, number: usize, interface: &str) -> Result<(), LabError> {
         let real = self.real(number);
         real.run(|| {
             for (name, value) in [("arp_ignore", "1"), ("arp_announce", "2"), ("rp_filter", "0")] {
@@ -126,7 +127,7 @@ impl Farm {
              addr add {VIP6}/128 dev {interface} nodad\nroute add 198.51.100.0/24 dev back\n\
              route add 2001:db8:0::/64 dev back\n",
         );
-        real.feed(&["ip", "-batch", "-"], &batch).map(drop)
+        real.run_with_input(&["ip", "-batch", "-"], &batch).map(drop)
     }
 
     /// The time since the farm was built.
@@ -193,7 +194,7 @@ impl Farm {
 
     /// The last lines of the daemon's log, for a report about a failure.
     #[must_use]
-    pub fn story(&self) -> String {
+    pub fn diagnostics(&self) -> String {
         self.daemon.as_ref().map(|daemon| daemon.tail(60)).unwrap_or_default()
     }
 
@@ -231,7 +232,7 @@ impl Farm {
     /// The table in `/proc/net/ip_vs`, without the connection counts. It is cheap to read, and changes only when the
     /// table does.
     #[must_use]
-    pub fn glimpse(&self) -> Vec<String> {
+    pub fn table_snapshot(&self) -> Vec<String> {
         let text = self.director.run(|| read_in_pages("/proc/thread-self/net/ip_vs"));
         let line = |line: &str| {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -243,7 +244,7 @@ impl Farm {
         text.unwrap_or_default().lines().skip(3).map(line).collect()
     }
 
-    fn others(&self) -> &Others {
+    fn others(&self) -> &OtherMachines {
         self.others.as_ref().expect("a farm with more than a director")
     }
 }
@@ -263,7 +264,7 @@ fn read_in_pages(path: &str) -> std::io::Result<String> {
 }
 
 /// Creates the directory for the machines' files.
-fn home() -> Result<TempDir, LabError> {
+fn create_base_directory() -> Result<TempDir, LabError> {
     let io = |source| LabError::Io { what: "create a directory for the farm".into(), source };
     let base = tempfile::Builder::new().prefix("farm-").tempdir_in(FILES).map_err(io)?;
     // Script security checks every directory in a script's path.
@@ -273,13 +274,13 @@ fn home() -> Result<TempDir, LabError> {
 }
 
 /// Creates a machine. The director has the daemons' programs in `/run/lab`.
-fn make(home: &Path, name: &str) -> Result<Namespace, LabError> {
+fn create_machine(base: &Path, name: &str) -> Result<Namespace, LabError> {
     let programs = if name == "director" { crate::topology::binds() } else { Vec::new() };
-    Namespace::create(name, &home.join(name), &programs)
+    Namespace::create(name, &base.join(name), &programs)
 }
 
 /// Makes addresses usable at once, and enables forwarding on the director.
-fn settle(machine: &Namespace) -> Result<(), LabError> {
+fn set_sysctls(machine: &Namespace) -> Result<(), LabError> {
     let router = machine.name() == "director";
     machine
         .run(move || {

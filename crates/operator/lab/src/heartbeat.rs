@@ -20,13 +20,13 @@ const MAX_EXTENSION: u32 = 4;
 const BEAT: Duration = Duration::from_millis(10);
 
 /// Shorter delays are not recorded.
-const NOTED: Duration = Duration::from_millis(20);
+const MIN_DELAY: Duration = Duration::from_millis(20);
 
 /// The start and the delay of each late beat, per thread.
 static LATE: Mutex<[Vec<(Instant, Duration)>; 2]> = Mutex::new([Vec::new(), Vec::new()]);
 
 /// The start of each thread's current beat, because a stall may outlast the scenario.
-static OPEN: Mutex<[Option<Instant>; 2]> = Mutex::new([None; 2]);
+static IN_PROGRESS: Mutex<[Option<Instant>; 2]> = Mutex::new([None; 2]);
 
 /// Starts the heartbeat, which runs until the process exits.
 pub fn start() {
@@ -46,7 +46,7 @@ pub fn start() {
         };
         loop {
             thread::sleep(BEAT);
-            beat(1, || ask(&route));
+            beat(1, || query_link(&route));
         }
     });
 }
@@ -57,11 +57,11 @@ pub fn start() {
 /// stall, so only the larger sum counts.
 #[must_use]
 pub fn stalled(since: Instant) -> Duration {
-    let open = *OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let open = *IN_PROGRESS.lock().unwrap_or_else(PoisonError::into_inner);
     let late = LATE.lock().unwrap_or_else(PoisonError::into_inner);
     let sums = late.iter().zip(open).map(|(beats, open)| {
-        let ended = beats.iter().filter(|(began, late)| *began + *late >= since);
-        let open = open.map(|began| began.elapsed()).filter(|late| *late > NOTED);
+        let ended = beats.iter().filter(|(start, late)| *start + *late >= since);
+        let open = open.map(|start| start.elapsed()).filter(|late| *late > MIN_DELAY);
         ended.map(|(_, late)| *late).chain(open).sum()
     });
     sums.max().unwrap_or_default()
@@ -80,19 +80,19 @@ pub fn remaining(since: Instant, limit: Duration) -> Duration {
     (limit + extension).saturating_sub(elapsed)
 }
 
-fn beat(number: usize, served: impl FnOnce()) {
-    let begin = Instant::now();
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)[number] = Some(begin);
-    served();
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)[number] = None;
-    let late = begin.elapsed().saturating_sub(BEAT);
-    if late > NOTED {
-        LATE.lock().unwrap_or_else(PoisonError::into_inner)[number].push((begin, late));
+fn beat(number: usize, work: impl FnOnce()) {
+    let start = Instant::now();
+    IN_PROGRESS.lock().unwrap_or_else(PoisonError::into_inner)[number] = Some(start);
+    work();
+    IN_PROGRESS.lock().unwrap_or_else(PoisonError::into_inner)[number] = None;
+    let late = start.elapsed().saturating_sub(BEAT);
+    if late > MIN_DELAY {
+        LATE.lock().unwrap_or_else(PoisonError::into_inner)[number].push((start, late));
     }
 }
 
 /// Sends RTM_GETLINK for the first interface and reads the response.
-fn ask(route: &OwnedFd) {
+fn query_link(route: &OwnedFd) {
     const RTM_GETLINK: u16 = 18;
     const NLM_F_REQUEST: u16 = 1;
     let mut request = Vec::with_capacity(32);

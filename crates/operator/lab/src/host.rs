@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 
-use crate::enclosure::rootless;
 use crate::namespace::bind_mount;
+use crate::sandbox::rootless;
 use crate::{LabError, Namespace};
 
 /// The name under `/run/lab` of the unpacked packages.
 pub(crate) const PACKAGES: &str = "packages";
 
 /// The directories that are private to a host. All other entries link to the system's.
-const OWN: [(&str, &[&str]); 2] = [
+const PRIVATE_DIRECTORIES: [(&str, &[&str]); 2] = [
     ("/etc", &["apache2", "haproxy", "keepalived", "mysql"]),
     ("/var/lib", &["haproxy", "mysql", "standfast"]),
 ];
@@ -28,7 +28,7 @@ const OWN: [(&str, &[&str]); 2] = [
 const USERS: [(&str, u32); 2] = [("haproxy", 399), ("mysql", 398)];
 
 /// The host's init process. It exits last and adopts orphans.
-const FIRST: &str = "mount -t proc -o nosuid,nodev,noexec proc /proc && echo up && exec >&- && \
+const INIT_SCRIPT: &str = "mount -t proc -o nosuid,nodev,noexec proc /proc && echo up && exec >&- && \
                      while :; do sleep 1000000 & wait; done";
 
 /// The pid namespace of a host.
@@ -37,12 +37,12 @@ pub(crate) struct Processes {
     /// The namespace in which the lab itself runs.
     outer: File,
     inner: File,
-    first: Mutex<Child>,
+    init: Mutex<Child>,
 }
 
 impl Processes {
     /// Runs `start` so that the processes that it spawns belong to the host. It cannot spawn threads.
-    fn starting<T>(&self, start: impl FnOnce() -> T) -> T {
+    fn in_pid_namespace<T>(&self, start: impl FnOnce() -> T) -> T {
         // If init has exited, the kernel refuses new processes there, and `start` reports that.
         let _ = setns(&self.inner, CloneFlags::CLONE_NEWPID);
         let result = start();
@@ -52,7 +52,7 @@ impl Processes {
 
     /// Kills all processes. Init exits only after those that we spawned have been reaped.
     fn kill(&self) {
-        let _ = self.first.lock().unwrap_or_else(PoisonError::into_inner).kill();
+        let _ = self.init.lock().unwrap_or_else(PoisonError::into_inner).kill();
     }
 }
 
@@ -64,23 +64,25 @@ impl Drop for Processes {
 
 impl Namespace {
     /// Makes the machine a separate host, with the packages that it was created with.
-    pub fn settle(&self) -> Result<(), LabError> {
+    pub fn make_host(&self) -> Result<(), LabError> {
         let failed = |source| LabError::Io { what: format!("settle {}", self.name()), source };
         self.run(move || {
             let packages = Path::new("/run/lab").join(PACKAGES);
             if packages.exists() {
                 install(&packages)?;
             }
-            OWN.into_iter().try_for_each(|(folder, names)| own(folder, names))?;
+            PRIVATE_DIRECTORIES
+                .into_iter()
+                .try_for_each(|(folder, names)| make_private(folder, names))?;
             fs::set_permissions("/tmp", Permissions::from_mode(0o1777))?;
-            know_users()
+            add_users()
         })
         .map_err(failed)?;
         // Files written from outside must appear in those directories too.
         let links = [("etc", "run/own/etc"), ("var/lib", "../run/own/var/lib")];
-        fs::create_dir_all(self.outside("/var"))
+        fs::create_dir_all(self.outer_path("/var"))
             .and_then(|()| {
-                links.iter().try_for_each(|(name, target)| symlink(target, self.outside(name)))
+                links.iter().try_for_each(|(name, target)| symlink(target, self.outer_path(name)))
             })
             .map_err(failed)?;
         self.boot()
@@ -90,25 +92,25 @@ impl Namespace {
     pub fn boot(&self) -> Result<(), LabError> {
         let failed = |source| LabError::Io { what: format!("boot {}", self.name()), source };
         let outer = File::open("/proc/self/ns/pid").map_err(failed)?;
-        let back = outer.try_clone().map_err(failed)?;
-        let mut first = self
+        let original = outer.try_clone().map_err(failed)?;
+        let mut init = self
             .run(move || {
                 unshare(CloneFlags::CLONE_NEWPID)?;
-                let first = Command::new("sh")
-                    .args(["-c", FIRST])
+                let init = Command::new("sh")
+                    .args(["-c", INIT_SCRIPT])
                     .stdin(Stdio::null())
                     .stdout(Stdio::piped())
                     .spawn();
-                setns(back, CloneFlags::CLONE_NEWPID)?;
-                first
+                setns(original, CloneFlags::CLONE_NEWPID)?;
+                init
             })
             .map_err(failed)?;
-        let up = first.stdout.take().is_some_and(says_up);
-        let inner = File::open(format!("/proc/{}/ns/pid", first.id()));
-        let first = Mutex::new(first);
+        let up = init.stdout.take().is_some_and(wait_until_up);
+        let inner = File::open(format!("/proc/{}/ns/pid", init.id()));
+        let init = Mutex::new(init);
         match inner {
             Ok(inner) if up => {
-                *self.processes() = Some(Arc::new(Processes { outer, inner, first }));
+                *self.processes() = Some(Arc::new(Processes { outer, inner, init }));
                 self.protect_kernel()
             }
             inner => Err(failed(inner.err().unwrap_or_else(|| io::ErrorKind::Other.into()))),
@@ -116,7 +118,7 @@ impl Namespace {
     }
 
     /// Whether the machine is a separate host.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_host(&self) -> bool {
         self.processes().is_some()
     }
 
@@ -129,16 +131,19 @@ impl Namespace {
 
     /// Runs `start` on the machine's thread. The processes that it spawns are in the machine's pid namespace, if there
     /// is one. Use [`Namespace::run`] for work that spawns threads.
-    pub fn starting<T: Send + 'static>(&self, start: impl FnOnce() -> T + Send + 'static) -> T {
+    pub fn in_pid_namespace<T: Send + 'static>(
+        &self,
+        start: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         let processes = self.processes().clone();
         self.run(move || match processes {
-            Some(processes) => processes.starting(start),
+            Some(processes) => processes.in_pid_namespace(start),
             None => start(),
         })
     }
 }
 
-fn says_up(stdout: ChildStdout) -> bool {
+fn wait_until_up(stdout: ChildStdout) -> bool {
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).is_ok() && line == "up\n"
 }
@@ -152,30 +157,30 @@ fn install(packages: &Path) -> io::Result<()> {
 
 /// Replaces `folder` with a private copy, in which `names` are empty directories and all other entries link to the
 /// system's.
-fn own(folder: &str, names: &[&str]) -> io::Result<()> {
-    let below = |place: &str| Path::new(place).join(folder.trim_start_matches('/'));
-    let (theirs, ours) = (below("/run/host"), below("/run/own"));
-    fs::create_dir_all(&theirs)?;
-    fs::create_dir_all(&ours)?;
-    bind_mount(Path::new(folder), &theirs).map_err(io::Error::other)?;
-    for entry in fs::read_dir(&theirs)? {
+fn make_private(folder: &str, names: &[&str]) -> io::Result<()> {
+    let below = |parent: &str| Path::new(parent).join(folder.trim_start_matches('/'));
+    let (system, private) = (below("/run/host"), below("/run/own"));
+    fs::create_dir_all(&system)?;
+    fs::create_dir_all(&private)?;
+    bind_mount(Path::new(folder), &system).map_err(io::Error::other)?;
+    for entry in fs::read_dir(&system)? {
         let entry = entry?;
         let name = entry.file_name();
-        if names.iter().any(|own| name == **own) {
+        if names.iter().any(|private_name| name == **private_name) {
             continue;
         }
         let is_link = entry.file_type()?.is_symlink();
         let target = if is_link { fs::read_link(entry.path())? } else { entry.path() };
-        symlink(target, ours.join(name))?;
+        symlink(target, private.join(name))?;
     }
     for name in names {
-        fs::create_dir(ours.join(name))?;
+        fs::create_dir(private.join(name))?;
     }
-    bind_mount(&ours, Path::new(folder)).map_err(io::Error::other)
+    bind_mount(&private, Path::new(folder)).map_err(io::Error::other)
 }
 
 /// Adds [`USERS`] to the machine. Without root there is only one user.
-fn know_users() -> io::Result<()> {
+fn add_users() -> io::Result<()> {
     if rootless() {
         return Ok(());
     }

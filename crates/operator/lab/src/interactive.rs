@@ -22,9 +22,9 @@ use crate::scenario::Scenario;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
 
-/// The pid file of this user's running lab, which [`join`] reads. Pass it to [`crate::enter_known_as`].
+/// The pid file of this user's running lab, which [`join`] reads. Pass it to [`crate::enter_with_pid_file`].
 #[must_use]
-pub fn register() -> PathBuf {
+pub fn pid_file() -> PathBuf {
     let directory = env::var_os("XDG_RUNTIME_DIR")
         .map(PathBuf::from)
         .filter(|path| path.is_dir())
@@ -47,7 +47,7 @@ These act on keepalived, or on a named program, as in `kill n1 haproxy`:
 ";
 
 /// Builds the scenario and executes commands from `input` until its end or `quit`. `subjects` are the VRRP daemons of
-/// n1 and n2. The process must be in a sandbox ([`crate::enter_known_as`]).
+/// n1 and n2. The process must be in a sandbox ([`crate::enter_with_pid_file`]).
 pub fn run(
     scenario: &Scenario,
     subjects: [&Subject; 2],
@@ -59,26 +59,26 @@ pub fn run(
         "{}\nTheir addresses are 198.51.100.1, .2 and so on; the virtual IP is {VIP}.",
         scenario.about
     );
-    sit(Desk::new(cluster, VIP.into(), Some(scenario))?, &about, input, out)
+    command_loop(Session::new(cluster, VIP.into(), Some(scenario))?, &about, input, out)
 }
 
 /// As [`run`], with the user's own files. `about` describes how the lab differs from the user's network.
 pub fn run_own(
-    own: &Own,
+    setup: &Own,
     about: &str,
     subjects: [&Subject; 2],
     input: &mut dyn BufRead,
     out: &mut dyn Write,
 ) -> Result<(), LabError> {
-    let Some((_, address)) = own.virtual_ips.first() else {
-        return Err(LabError::Gone("a virtual IP in the files".into()));
+    let Some((_, address)) = setup.virtual_ips.first() else {
+        return Err(LabError::Missing("a virtual IP in the files".into()));
     };
-    sit(Desk::new(own.build(subjects)?, *address, None)?, about, input, out)
+    command_loop(Session::new(setup.build(subjects)?, *address, None)?, about, input, out)
 }
 
 /// Executes commands until the input ends.
-fn sit(
-    mut desk: Desk<'_>,
+fn command_loop(
+    mut session: Session<'_>,
     about: &str,
     input: &mut dyn BufRead,
     out: &mut dyn Write,
@@ -88,10 +88,10 @@ fn sit(
         out,
         "{about}\nA client (198.51.100.9) pings {} 1,000 times per second. Files are in their \
          usual locations:\n",
-        desk.address
+        session.address
     )
     .map_err(print)?;
-    write!(out, "{}", desk.programs()).map_err(print)?;
+    write!(out, "{}", session.programs()).map_err(print)?;
     writeln!(out, "\nIn another terminal: standfast lab shell n1 (or n2…, client)\n{HELP}")
         .map_err(print)?;
     loop {
@@ -104,13 +104,13 @@ fn sit(
         if read == 0 || matches!(words.as_slice(), ["quit" | "exit" | "q"]) {
             return Ok(());
         }
-        let answer = desk.obey(&words, out).unwrap_or_else(|error| format!("{error}\n"));
-        write!(out, "{answer}").map_err(print)?;
+        let output = session.execute(&words, out).unwrap_or_else(|error| format!("{error}\n"));
+        write!(out, "{output}").map_err(print)?;
     }
 }
 
 /// The state of an interactive session.
-struct Desk<'a> {
+struct Session<'a> {
     // Dropped before the cluster, because the meter's threads run on the client's machine.
     meter: Meter,
     cluster: Cluster,
@@ -119,20 +119,20 @@ struct Desk<'a> {
     /// The virtual IP that the client pings.
     address: IpAddr,
     /// The time of the last `outage` command that came after the first reply.
-    asked: Option<Duration>,
+    last_report: Option<Duration>,
 }
 
-impl<'a> Desk<'a> {
+impl<'a> Session<'a> {
     fn new(
         cluster: Cluster,
         address: IpAddr,
         scenario: Option<&'a Scenario>,
     ) -> Result<Self, LabError> {
         let meter = cluster.lab().meter(address, Duration::from_millis(1))?;
-        Ok(Self { meter, cluster, scenario, address, asked: None })
+        Ok(Self { meter, cluster, scenario, address, last_report: None })
     }
 
-    fn obey(&mut self, words: &[&str], out: &mut dyn Write) -> Result<String, LabError> {
+    fn execute(&mut self, words: &[&str], out: &mut dyn Write) -> Result<String, LabError> {
         let lab = self.cluster.lab();
         match words {
             [] => return Ok(String::new()),
@@ -166,9 +166,9 @@ impl<'a> Desk<'a> {
             _ => {}
         }
         // Web servers have no keepalived.
-        let all = || self.cluster.on(node).map(|it| it.subject().called.as_str());
-        let usual = || all().find(|it| *it == "keepalived").or_else(|| all().next());
-        let program = words.get(2).copied().or_else(usual).unwrap_or_default().to_owned();
+        let all = || self.cluster.on(node).map(|it| it.subject().process_name.as_str());
+        let default_program = || all().find(|it| *it == "keepalived").or_else(|| all().next());
+        let program = words.get(2).copied().or_else(default_program).unwrap_or_default().to_owned();
         let daemon = self.cluster.program(node, &program)?;
         match words[0] {
             "log" => return Ok(daemon.tail(20)),
@@ -192,8 +192,8 @@ impl<'a> Desk<'a> {
         let programs = nodes.flat_map(|number| self.cluster.on(number).map(move |it| (number, it)));
         programs
             .map(|(number, it)| {
-                let (called, config) = (&it.subject().called, &it.subject().config);
-                format!("  n{number}  {called:<11} {config}\n")
+                let (process_name, config) = (&it.subject().process_name, &it.subject().config);
+                format!("  n{number}  {process_name:<11} {config}\n")
             })
             .collect()
     }
@@ -210,11 +210,11 @@ impl<'a> Desk<'a> {
 
     /// The longest outage since the last `outage` command, or since the first reply.
     fn outage(&mut self) -> String {
-        let first = || self.meter.wait_answer(Duration::ZERO, Duration::ZERO);
-        let Some(since) = self.asked.or_else(first) else {
+        let first = || self.meter.wait_reply(Duration::ZERO, Duration::ZERO);
+        let Some(since) = self.last_report.or_else(first) else {
             return format!("{} has not responded yet\n", self.address);
         };
-        self.asked = Some(self.cluster.lab().now());
+        self.last_report = Some(self.cluster.lab().now());
         let longest = self.meter.outage_since(since).longest;
         format!("longest outage: {:.1} ms\n", longest.as_secs_f64() * 1e3)
     }
@@ -225,10 +225,10 @@ impl<'a> Desk<'a> {
         let machine: &Namespace = machines
             .into_iter()
             .find(|machine| machine.name() == name)
-            .ok_or_else(|| LabError::Gone(name.to_owned()))?;
+            .ok_or_else(|| LabError::Missing(name.to_owned()))?;
         let prompt = format!("{name}# ");
         machine
-            .starting(move || shell(&prompt).status())
+            .in_pid_namespace(move || shell(&prompt).status())
             .map(|_| String::new())
             .map_err(|source| LabError::Io { what: "start a shell".into(), source })
     }
@@ -252,15 +252,15 @@ fn shell(prompt: &str) -> Command {
 /// command. Returns only on failure.
 #[must_use]
 pub fn join(machine: &str, command: &[String]) -> LabError {
-    let register = register();
-    let lab = match read_own(&register) {
+    let pid_file = pid_file();
+    let lab = match read_if_owned(&pid_file) {
         Ok(text) => text.trim().to_owned(),
-        Err(_) => return LabError::Gone("the lab (`standfast lab` starts one)".into()),
+        Err(_) => return LabError::Missing("the lab (`standfast lab` starts one)".into()),
     };
-    let tid = match inhabitant(&lab, &format!("node-{machine}")) {
+    let tid = match find_task(&lab, &format!("node-{machine}")) {
         Ok(Some(tid)) => tid,
-        Ok(None) => return LabError::Gone(format!("{machine} in the lab")),
-        Err(_) => return LabError::Gone("the lab (`standfast lab` starts one)".into()),
+        Ok(None) => return LabError::Missing(format!("{machine} in the lab")),
+        Err(_) => return LabError::Missing("the lab (`standfast lab` starts one)".into()),
     };
     let mut enter = Command::new("nsenter");
     enter.args(["--target", &tid, "--mount", "--net", "--pid"]);
@@ -282,7 +282,7 @@ pub fn join(machine: &str, command: &[String]) -> LabError {
 
 /// Reads a file that the current user owns. Another user's file could select the machine, and so the programs that we
 /// run.
-fn read_own(path: &Path) -> io::Result<String> {
+fn read_if_owned(path: &Path) -> io::Result<String> {
     let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
     let file = fs::File::options().read(true).custom_flags(flags).open(path)?;
     if file.metadata()?.uid() != geteuid().as_raw() {
@@ -292,15 +292,15 @@ fn read_own(path: &Path) -> io::Result<String> {
 }
 
 /// The id of a task on the machine: the oldest child of the thread `name` in process `pid`, or else that thread.
-fn inhabitant(pid: &str, name: &str) -> io::Result<Option<String>> {
+fn find_task(pid: &str, name: &str) -> io::Result<Option<String>> {
     for task in fs::read_dir(format!("/proc/{pid}/task"))? {
         let task = task?;
         let comm = fs::read_to_string(task.path().join("comm"))?;
         if comm.trim_end() == name {
             let children = fs::read_to_string(task.path().join("children")).unwrap_or_default();
             // After `off`, exited children are still listed.
-            let lives = |pid: &&str| Path::new(&format!("/proc/{pid}/ns/net")).exists();
-            let first = children.split_whitespace().find(lives).map(str::to_owned);
+            let is_alive = |pid: &&str| Path::new(&format!("/proc/{pid}/ns/net")).exists();
+            let first = children.split_whitespace().find(is_alive).map(str::to_owned);
             return Ok(first.or_else(|| task.file_name().to_str().map(str::to_owned)));
         }
     }

@@ -37,7 +37,7 @@ impl<T> Journal<T> {
     }
 
     /// Calls `view` with the locked list.
-    pub fn look<R>(&self, view: impl FnOnce(&[T]) -> R) -> R {
+    pub fn with_entries<R>(&self, view: impl FnOnce(&[T]) -> R) -> R {
         view(&self.lock())
     }
 
@@ -136,7 +136,7 @@ pub fn wait_for<O: Observation>(
     });
     found.ok_or_else(|| {
         let what = format!("{what} (the machine stalled for {:.1?}){last}", stalled(start));
-        LabError::Late { what, limit }
+        LabError::Timeout { what, limit }
     })
 }
 

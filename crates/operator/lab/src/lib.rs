@@ -8,7 +8,7 @@
 //!   lab.meter(vip, …)  measures the outage that the client sees
 //!   Cluster::build(3)  machines with their own /etc and processes, and several programs
 //!   Farm::build(2)     a client, a director and real servers, for load balancing
-//!   vm::again(…)       the program once more, on a kernel that has IPVS
+//!   vm::rerun(…)       re-executes the program on a kernel that has IPVS
 //! ```
 //!
 //! The lab may call `ip`; the product never does.
@@ -19,10 +19,10 @@ use std::io;
 pub mod capture;
 pub mod cluster;
 pub mod command;
+pub mod crafted;
 pub mod daemon;
 pub mod demo;
 mod download;
-mod enclosure;
 pub mod farm;
 pub mod group;
 pub mod heartbeat;
@@ -36,17 +36,17 @@ pub mod own;
 pub mod packages;
 pub mod packet;
 mod protection;
+mod sandbox;
 pub mod scenario;
 pub mod subject;
 mod topology;
 pub mod visitor;
 pub mod vm;
-pub mod voice;
 pub mod watch;
 
-pub use enclosure::{enclosed, enter, enter_known_as, rootless};
 pub use namespace::Namespace;
 pub use protection::protect_system;
+pub use sandbox::{enter, enter_with_pid_file, is_sandboxed, rootless};
 pub use topology::{Clock, Lab, Plan};
 
 /// An error in the lab.
@@ -85,21 +85,21 @@ pub enum LabError {
     },
     /// A condition did not hold in time.
     #[error("timed out after {limit:?} waiting for: {what}")]
-    Late {
+    Timeout {
         /// The condition.
         what: String,
         limit: std::time::Duration,
     },
     /// A program exited before it was ready.
     #[error("{program} has exited; its log:\n{log}")]
-    Ended {
+    Exited {
         program: String,
         /// The end of its log.
         log: String,
     },
     /// A required machine, program or file does not exist.
     #[error("{0} is gone")]
-    Gone(String),
+    Missing(String),
 }
 
 fn advice(rootless: bool) -> &'static str {

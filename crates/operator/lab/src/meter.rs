@@ -29,29 +29,28 @@ pub struct Meter {
     interval: Duration,
     stop: Arc<AtomicBool>,
     sends: Journal<Duration>,
-    answers: Journal<Answer>,
+    replies: Journal<Reply>,
     threads: Vec<JoinHandle<()>>,
 }
 
 /// An echo reply.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct Reply {
     sequence: u64,
     at: Duration,
 }
 
-impl Answer {
+impl Reply {
     /// The gap between this reply and the one to ping `next` at `until`, minus the meter's own longest delay in
     /// sending.
     ///
     /// On a busy machine the meter is not always scheduled in time, which is not an outage of the target.
-    fn silence(self, until: Duration, next: u64, sends: &[Duration], pace: Duration) -> Duration {
+    fn gap(self, until: Duration, next: u64, sends: &[Duration], interval: Duration) -> Duration {
         let index = |sequence: u64| usize::try_from(sequence).unwrap_or(usize::MAX);
-        let asked =
-            sends.get(index(self.sequence)..=index(next).min(sends.len().saturating_sub(1)));
+        let sent = sends.get(index(self.sequence)..=index(next).min(sends.len().saturating_sub(1)));
         let pauses =
-            asked.unwrap_or_default().windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
-        let late = pauses.max().unwrap_or_default().saturating_sub(pace);
+            sent.unwrap_or_default().windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+        let late = pauses.max().unwrap_or_default().saturating_sub(interval);
         until.saturating_sub(self.at).saturating_sub(late)
     }
 }
@@ -62,9 +61,9 @@ pub struct Outage {
     /// The longest time without a reply while pings were being sent.
     pub longest: Duration,
     /// The start of that time, on the lab's clock.
-    pub began: Duration,
+    pub started: Duration,
     /// The number of replies in the period.
-    pub answers: usize,
+    pub replies: usize,
 }
 
 impl Meter {
@@ -77,29 +76,33 @@ impl Meter {
     ) -> Result<Self, LabError> {
         let stop = Arc::new(AtomicBool::new(false));
         let sends = Journal::default();
-        let answers = Journal::default();
+        let replies = Journal::default();
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let (flag, log, journal) = (Arc::clone(&stop), sends.clone(), answers.clone());
+        let (sender_stop, log, journal) = (Arc::clone(&stop), sends.clone(), replies.clone());
         let threads = namespace
             .run(move || {
                 let socket = Arc::new(open(target)?);
-                let (listener, still) = (Arc::clone(&socket), Arc::clone(&flag));
+                let (listener, receiver_stop) = (Arc::clone(&socket), Arc::clone(&sender_stop));
                 Ok(vec![
-                    thread::spawn(move || ask(&socket, target, id, interval, clock, &flag, &log)),
-                    thread::spawn(move || listen(&listener, target, id, clock, &still, &journal)),
+                    thread::spawn(move || {
+                        send_pings(&socket, target, id, interval, clock, &sender_stop, &log);
+                    }),
+                    thread::spawn(move || {
+                        receive_replies(&listener, target, id, clock, &receiver_stop, &journal);
+                    }),
                 ])
             })
             .map_err(|source: std::io::Error| LabError::Io {
                 what: "open an ICMP socket".into(),
                 source,
             })?;
-        Ok(Self { clock, interval, stop, sends, answers, threads })
+        Ok(Self { clock, interval, stop, sends, replies, threads })
     }
 
     /// Waits at most `limit` for a reply after `since`, and returns its time.
     #[must_use]
-    pub fn wait_answer(&self, since: Duration, limit: Duration) -> Option<Duration> {
-        self.answers.wait(limit, |list| list.iter().map(|answer| answer.at).find(|at| *at >= since))
+    pub fn wait_reply(&self, since: Duration, limit: Duration) -> Option<Duration> {
+        self.replies.wait(limit, |list| list.iter().map(|reply| reply.at).find(|at| *at >= since))
     }
 
     /// The longest gap since `since`, which should be a time when the target was replying.
@@ -109,20 +112,20 @@ impl Meter {
     pub fn outage_since(&self, since: Duration) -> Outage {
         let now = self.clock.now();
         let sends = self.sends.entries();
-        self.answers.look(|list| {
+        self.replies.with_entries(|list| {
             // A gap at the start of the period begins with the last reply before it.
-            let first = list.partition_point(|answer| answer.at < since);
-            let start = Answer { sequence: u64::MAX, at: since };
+            let first = list.partition_point(|reply| reply.at < since);
+            let start = Reply { sequence: u64::MAX, at: since };
             let mut previous = first.checked_sub(1).map_or(start, |index| list[index]);
             let mut outage =
-                Outage { longest: Duration::ZERO, began: since, answers: list.len() - first };
-            let end = Answer { sequence: u64::MAX, at: now };
-            for answer in list[first..].iter().chain([&end]) {
-                let silence = previous.silence(answer.at, answer.sequence, &sends, self.interval);
-                if silence > outage.longest {
-                    (outage.longest, outage.began) = (silence, previous.at);
+                Outage { longest: Duration::ZERO, started: since, replies: list.len() - first };
+            let end = Reply { sequence: u64::MAX, at: now };
+            for reply in list[first..].iter().chain([&end]) {
+                let gap = previous.gap(reply.at, reply.sequence, &sends, self.interval);
+                if gap > outage.longest {
+                    (outage.longest, outage.started) = (gap, previous.at);
                 }
-                previous = *answer;
+                previous = *reply;
             }
             outage
         })
@@ -131,7 +134,7 @@ impl Meter {
     /// The number of pings sent so far, which is the next sequence number.
     #[must_use]
     pub fn sent(&self) -> u64 {
-        self.sends.look(<[Duration]>::len) as u64
+        self.sends.with_entries(<[Duration]>::len) as u64
     }
 
     /// How many pings with a sequence number in `range` have no reply yet.
@@ -139,9 +142,10 @@ impl Meter {
     /// A ping that waited for address resolution and got a late reply is not lost.
     #[must_use]
     pub fn unanswered(&self, range: Range<u64>) -> u64 {
-        let answered =
-            self.answers.look(|list| list.iter().filter(|it| range.contains(&it.sequence)).count());
-        (range.end - range.start).saturating_sub(answered as u64)
+        let replied = self
+            .replies
+            .with_entries(|list| list.iter().filter(|it| range.contains(&it.sequence)).count());
+        (range.end - range.start).saturating_sub(replied as u64)
     }
 
     /// The time between two pings, which is the meter's resolution.
@@ -172,7 +176,7 @@ fn open(target: IpAddr) -> std::io::Result<Socket> {
     Ok(socket)
 }
 
-fn ask(
+fn send_pings(
     socket: &Socket,
     target: IpAddr,
     id: u64,
@@ -212,13 +216,13 @@ fn echo(target: IpAddr, id: u64, sequence: u64) -> [u8; 24] {
     packet
 }
 
-fn listen(
+fn receive_replies(
     socket: &Socket,
     target: IpAddr,
     id: u64,
     clock: Clock,
     stop: &AtomicBool,
-    answers: &Journal<Answer>,
+    replies: &Journal<Reply>,
 ) {
     let mut buffer = [0_u8; 256];
     let mut control = cmsg_space!(TimeSpec);
@@ -234,8 +238,8 @@ fn listen(
             Err(_) => return,
         };
         let at = stamp.map_or_else(|| clock.now(), |since| clock.at(UNIX_EPOCH + since));
-        if let Some(sequence) = answered(&buffer[..length], target, id) {
-            answers.push(Answer { sequence, at });
+        if let Some(sequence) = parse_reply(&buffer[..length], target, id) {
+            replies.push(Reply { sequence, at });
         }
     }
 }
@@ -249,7 +253,7 @@ fn stamp(message: ControlMessageOwned) -> Option<Duration> {
 }
 
 /// The sequence number in `packet`, if it is a reply to one of this meter's pings.
-fn answered(packet: &[u8], target: IpAddr, id: u64) -> Option<u64> {
+fn parse_reply(packet: &[u8], target: IpAddr, id: u64) -> Option<u64> {
     // A raw IPv4 socket gives the IP header too, a raw ICMPv6 socket does not.
     let header = if target.is_ipv4() { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
     let reply = if target.is_ipv4() { 0 } else { 129 };
@@ -272,39 +276,39 @@ mod tests {
     fn unanswered_echoes_are_an_outage() {
         // One ping per millisecond; 1 to 4 got no reply.
         let sends = sends(&[0, 1, 2, 3, 4, 5]);
-        let last = Answer { sequence: 0, at: Duration::ZERO };
-        assert_eq!(last.silence(MS * 5, 5, &sends, MS), MS * 5);
+        let last = Reply { sequence: 0, at: Duration::ZERO };
+        assert_eq!(last.gap(MS * 5, 5, &sends, MS), MS * 5);
     }
 
     #[test]
-    fn a_pause_of_the_meter_is_none() {
+    fn meter_delay_is_not_an_outage() {
         // No ping was sent for 9 ms.
         let sends = sends(&[0, 1, 10, 11]);
-        let last = Answer { sequence: 1, at: MS };
-        assert_eq!(last.silence(MS * 10, 2, &sends, MS), MS);
+        let last = Reply { sequence: 1, at: MS };
+        assert_eq!(last.gap(MS * 10, 2, &sends, MS), MS);
         // A late reply to a ping that was sent in time is still an outage.
-        let last = Answer { sequence: 0, at: Duration::ZERO };
-        assert_eq!(last.silence(MS * 10, 1, &sends, MS), MS * 10);
+        let last = Reply { sequence: 0, at: Duration::ZERO };
+        assert_eq!(last.gap(MS * 10, 1, &sends, MS), MS * 10);
     }
 
     #[test]
-    fn before_the_first_answer_all_is_silence() {
-        let never = Answer { sequence: u64::MAX, at: Duration::ZERO };
-        assert_eq!(never.silence(MS * 7, u64::MAX, &[], MS), MS * 7);
-        assert_eq!(never.silence(MS * 7, 3, &sends(&[0, 1, 2, 3]), MS), MS * 7);
+    fn time_before_first_reply_is_an_outage() {
+        let never = Reply { sequence: u64::MAX, at: Duration::ZERO };
+        assert_eq!(never.gap(MS * 7, u64::MAX, &[], MS), MS * 7);
+        assert_eq!(never.gap(MS * 7, 3, &sends(&[0, 1, 2, 3]), MS), MS * 7);
     }
 
     #[test]
-    fn echoes_and_answers_fit() {
+    fn replies_are_matched_to_requests() {
         let target = IpAddr::from([198, 51, 100, 1]);
         let mut packet = vec![0x45; 20];
         packet.extend(echo(target, 7, 42));
         // Requests and replies for other meters are ignored.
-        assert_eq!(answered(&packet, target, 7), None);
+        assert_eq!(parse_reply(&packet, target, 7), None);
         packet[20] = 0;
-        assert_eq!(answered(&packet, target, 7), Some(42));
-        assert_eq!(answered(&packet, target, 8), None);
+        assert_eq!(parse_reply(&packet, target, 7), Some(42));
+        assert_eq!(parse_reply(&packet, target, 8), None);
         packet.truncate(30);
-        assert_eq!(answered(&packet, target, 7), None);
+        assert_eq!(parse_reply(&packet, target, 7), None);
     }
 }

@@ -30,7 +30,7 @@ pub struct Namespace {
     root: PathBuf,
     jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
-    /// Set once the machine is a host ([`Namespace::settle`]).
+    /// Set once the machine is a host ([`Namespace::make_host`]).
     processes: Mutex<Option<Arc<Processes>>>,
     /// Whether the machine runs the user's own scripts.
     pub(crate) is_confined: AtomicBool,
@@ -42,13 +42,13 @@ impl Namespace {
     /// Each file or directory in `bind` is mounted inside at `/run/lab/NAME`.
     pub fn create(name: &str, root: &Path, bind: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let (jobs, queue) = channel::<Job>();
-        let (ready, answer) = channel();
-        let (home, files) = (root.to_owned(), bind.to_vec());
+        let (ready, receiver) = channel();
+        let (owned_root, files) = (root.to_owned(), bind.to_vec());
         let thread = Builder::new()
             .name(format!("node-{name}"))
-            .spawn(move || live(&home, &files, &ready, &queue))
+            .spawn(move || thread_main(&owned_root, &files, &ready, &queue))
             .map_err(|source| LabError::Io { what: "start a thread".into(), source })?;
-        let tid = answer.recv().map_err(|_| LabError::Gone(name.to_owned()))??;
+        let tid = receiver.recv().map_err(|_| LabError::Missing(name.to_owned()))??;
         Ok(Self {
             name: name.to_owned(),
             tid,
@@ -78,7 +78,7 @@ impl Namespace {
 
     /// Translates a path inside the namespace (`/run/…` or `/tmp/…`) to the path outside.
     #[must_use]
-    pub fn outside(&self, path: &str) -> PathBuf {
+    pub fn outer_path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
@@ -94,21 +94,21 @@ impl Namespace {
     }
 
     fn write_with_mode(&self, path: &str, text: &str, mode: u32) -> Result<(), LabError> {
-        let target = self.outside(path);
+        let target = self.outer_path(path);
         // Write and rename, so that a daemon never reads a partial file.
-        let aside = target.with_extension("new");
+        let temporary = target.with_extension("new");
         let folder = target.parent().map_or(Ok(()), fs::create_dir_all);
         folder
-            .and_then(|()| fs::write(&aside, text))
-            .and_then(|()| fs::set_permissions(&aside, PermissionsExt::from_mode(mode)))
-            .and_then(|()| fs::rename(&aside, &target))
+            .and_then(|()| fs::write(&temporary, text))
+            .and_then(|()| fs::set_permissions(&temporary, PermissionsExt::from_mode(mode)))
+            .and_then(|()| fs::rename(&temporary, &target))
             .map_err(|source| LabError::Io { what: format!("write {}", target.display()), source })
     }
 
     /// Reads a file of the machine; empty when it does not exist.
     #[must_use]
     pub fn read(&self, path: &str) -> String {
-        fs::read(self.outside(path))
+        fs::read(self.outer_path(path))
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .unwrap_or_default()
     }
@@ -119,13 +119,13 @@ impl Namespace {
     ///
     /// When `work` itself panicked.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let (result, answer) = channel();
+        let (result, receiver) = channel();
         let job: Job = Box::new(move || {
             let _ = result.send(work());
         });
         let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok());
         assert!(sent, "the thread of {} has exited", self.name);
-        answer.recv().unwrap_or_else(|_| panic!("work in {} panicked", self.name))
+        receiver.recv().unwrap_or_else(|_| panic!("work in {} panicked", self.name))
     }
 
     /// Runs a command line (words separated by spaces, no quoting) and returns its standard output.
@@ -135,30 +135,34 @@ impl Namespace {
     /// If the program is missing or fails. The error contains its standard error.
     pub fn command(&self, line: &str) -> Result<String, LabError> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        self.feed(&words, "")
+        self.run_with_input(&words, "")
     }
 
     /// As [`Namespace::command`], for a line that `sh` interprets.
     pub fn shell(&self, line: &str) -> Result<String, LabError> {
-        self.feed(&["sh", "-c", line], "")
+        self.run_with_input(&["sh", "-c", line], "")
     }
 
     /// Runs a program of the machine and returns what it printed, whatever its exit status.
-    pub fn told(&self, words: &[&str]) -> Result<String, LabError> {
+    pub fn output(&self, words: &[&str]) -> Result<String, LabError> {
         let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
         let what = format!("run `{}` in {}", words.join(" "), self.name);
         let output = self
-            .starting(move || capture(&words, ""))
+            .in_pid_namespace(move || capture(&words, ""))
             .map_err(|source| LabError::Io { what, source })?;
         let text = [output.stdout, output.stderr].concat();
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     /// Runs `ip` (or any program) with `input` on its stdin: `&["ip", "-batch", "-"]`.
-    pub fn feed<S: AsRef<str>>(&self, words: &[S], input: &str) -> Result<String, LabError> {
+    pub fn run_with_input<S: AsRef<str>>(
+        &self,
+        words: &[S],
+        input: &str,
+    ) -> Result<String, LabError> {
         let words: Vec<String> = words.iter().map(|word| word.as_ref().to_owned()).collect();
         let (line, input) = (words.join(" "), input.to_owned());
-        let output = self.starting(move || capture(&words, &input)).map_err(|source| {
+        let output = self.in_pid_namespace(move || capture(&words, &input)).map_err(|source| {
             LabError::Io { what: format!("run `{line}` in {}", self.name), source }
         })?;
         if !output.status.success() {
@@ -198,16 +202,16 @@ fn capture(words: &[String], input: &str) -> io::Result<std::process::Output> {
 }
 
 /// The thread's main function: enters the namespace, reports the result, and runs jobs until the queue is closed.
-fn live(
+fn thread_main(
     root: &Path,
     bind: &[(PathBuf, String)],
     ready: &Sender<Result<i32, LabError>>,
     queue: &Receiver<Job>,
 ) {
-    let moved = move_in(root, bind);
-    let arrived = moved.is_ok();
-    let _ = ready.send(moved);
-    if arrived {
+    let entered = enter_namespace(root, bind);
+    let is_entered = entered.is_ok();
+    let _ = ready.send(entered);
+    if is_entered {
         for job in queue {
             // The sender notices a panic because its result channel closes.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
@@ -215,7 +219,7 @@ fn live(
     }
 }
 
-fn move_in(root: &Path, bind: &[(PathBuf, String)]) -> Result<i32, LabError> {
+fn enter_namespace(root: &Path, bind: &[(PathBuf, String)]) -> Result<i32, LabError> {
     let io = |what: String| move |source: io::Error| LabError::Io { what, source };
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).map_err(|errno| LabError::Io {
         what: "create a namespace".into(),
@@ -227,8 +231,9 @@ fn move_in(root: &Path, bind: &[(PathBuf, String)]) -> Result<i32, LabError> {
     }
     for (source, name) in bind {
         let target = root.join("run/lab").join(name);
-        let made = if source.is_dir() { fs::create_dir(&target) } else { fs::write(&target, "") };
-        made.map_err(io(format!("create {}", target.display())))?;
+        let created =
+            if source.is_dir() { fs::create_dir(&target) } else { fs::write(&target, "") };
+        created.map_err(io(format!("create {}", target.display())))?;
         bind_mount(source, &target)?;
     }
     // These come last because they hide the sources of the other mounts. Our own files are in `/run`.

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
 
-/// The number of the machine that plays all backend servers.
+/// The number of the machine that hosts all backend servers.
 const SERVERS: usize = 3;
 
 /// A file that accompanies a configuration.
@@ -28,10 +28,10 @@ pub struct File {
 impl File {
     /// Copies the file with its permissions, because the user of a script can also read it from outside, through
     /// `/proc/PID/root`.
-    fn put(&self, machine: &Namespace) -> Result<(), LabError> {
+    fn install(&self, machine: &Namespace) -> Result<(), LabError> {
         machine.write(&self.path, &self.text)?;
         let Some(guard) = self.guard.as_ref() else { return Ok(()) };
-        let copy = machine.outside(&self.path);
+        let copy = machine.outer_path(&self.path);
         // This fails without root, where there is only one user.
         let _ = chown(&copy, Some(guard.uid), Some(guard.gid));
         fs::set_permissions(&copy, Permissions::from_mode(guard.mode))
@@ -88,21 +88,21 @@ impl Own {
     pub fn build(&self, subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
         let proxies = [subjects[0].proxy()?, subjects[1].proxy()?];
         let all = [subjects[0], subjects[1], &proxies[0], &proxies[1]];
-        let mut cluster = Cluster::wired(SERVERS, self.links, &all)?;
-        self.address(&cluster)?;
+        let mut cluster = Cluster::with_links(SERVERS, self.links, &all)?;
+        self.assign_addresses(&cluster)?;
         if !self.servers.is_empty() {
-            cluster.start(SERVERS, &proxies[0], &self.web())?;
+            cluster.start(SERVERS, &proxies[0], &self.web_config())?;
         }
         for (number, (node, subject)) in (1..).zip(self.nodes.iter().zip(subjects)) {
             let machine = cluster.lab().node(number);
             machine.confine()?;
             for file in &node.files {
-                file.put(machine)?;
+                file.install(machine)?;
             }
             // Distributions keep the proxy's sockets and the locks of scripts here.
             machine.write("/run/haproxy/.keep", "")?;
             machine.write("/run/lock/.keep", "")?;
-            let daemon = subject.at_home();
+            let daemon = subject.with_standard_config();
             machine.write(&daemon.config, &node.failover)?;
             if let Some(config) = &node.proxy {
                 let proxy = &proxies[number - 1];
@@ -117,10 +117,10 @@ impl Own {
     }
 
     /// Assigns each machine its addresses from the files, and adds routes to them on the other machines.
-    fn address(&self, cluster: &Cluster) -> Result<(), LabError> {
+    fn assign_addresses(&self, cluster: &Cluster) -> Result<(), LabError> {
         let lab = cluster.lab();
         let servers: Vec<(usize, IpAddr)> = self.servers.iter().map(|it| (0, it.ip())).collect();
-        let own = |number: usize| match number {
+        let addresses_of = |number: usize| match number {
             1 | 2 => self.nodes[number - 1].addresses.as_slice(),
             SERVERS => servers.as_slice(),
             _ => &[],
@@ -128,22 +128,23 @@ impl Own {
         let machines: Vec<&Namespace> = lab.nodes().iter().chain([lab.client()]).collect();
         for (number, machine) in (1..).zip(&machines) {
             let mut batch = String::new();
-            for (link, ip) in own(number) {
-                let _ = writeln!(batch, "addr replace {ip}/{} dev eth{link}", bits(*ip));
+            for (link, ip) in addresses_of(number) {
+                let _ = writeln!(batch, "addr replace {ip}/{} dev eth{link}", host_prefix_len(*ip));
             }
-            let others = (1..=machines.len()).filter(|it| *it != number).flat_map(own);
+            let others = (1..=machines.len()).filter(|it| *it != number).flat_map(addresses_of);
             // Nodes reach a virtual IP through its configured prefix.
             let shared = self.virtual_ips.iter().filter(|_| number > 2);
             for (link, ip) in others.chain(shared) {
-                let _ = writeln!(batch, "route replace {ip}/{} dev eth{link}", bits(*ip));
+                let _ =
+                    writeln!(batch, "route replace {ip}/{} dev eth{link}", host_prefix_len(*ip));
             }
-            machine.feed(&["ip", "-batch", "-"], &batch)?;
+            machine.run_with_input(&["ip", "-batch", "-"], &batch)?;
         }
         Ok(())
     }
 
     /// A haproxy.cfg with one web server per address. Each responds with its address.
-    fn web(&self) -> String {
+    fn web_config(&self) -> String {
         let mut text = "global\n    log stdout format raw daemon\n\ndefaults\n    mode http\n    \
                         timeout client 30s\n"
             .to_owned();
@@ -158,7 +159,7 @@ impl Own {
     }
 }
 
-const fn bits(ip: IpAddr) -> u8 {
+const fn host_prefix_len(ip: IpAddr) -> u8 {
     if ip.is_ipv4() { 32 } else { 128 }
 }
 

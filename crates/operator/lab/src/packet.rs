@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_cut_short_is_nothing() {
+    fn truncated_frames_are_rejected() {
         let frame = ipv4_frame("70", "e0000012", "31356401 0064755c 0a090067");
         for length in 0..frame.len() {
             assert_eq!(parse(&frame[..length]), None, "{length} bytes");

@@ -13,30 +13,32 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::enclosure::{FILES, rootless};
 use crate::host::merge_users;
 use crate::namespace::bind_mount;
+use crate::sandbox::{FILES, rootless};
 use crate::{LabError, Namespace};
 
 /// Where a machine stores its changes to the system's directories.
 const CHANGES: &str = "/run/changes";
 /// The size is limited because it is RAM of the real machine, and appending to a log copies the whole file.
-const ROOM: &str = "mode=0755,size=64m";
+const TMPFS_OPTIONS: &str = "mode=0755,size=64m";
 /// Directories without an overlay: the kernel's, and those that are already private.
-const UNCOVERED: [&str; 7] = ["/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/var/lib"];
+const NO_OVERLAY: [&str; 7] = ["/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/var/lib"];
 /// Exceptions below those directories. A host has the system's `/etc` and `/var/lib` in `/run/host`.
-const COVERED: [&str; 3] = ["/dev/shm", "/run/host/etc", "/run/host/var/lib"];
+const EXTRA_OVERLAYS: [&str; 3] = ["/dev/shm", "/run/host/etc", "/run/host/var/lib"];
 
 /// Makes the system's files read-only for this thread and everything that it starts from now on.
 pub fn protect_system() -> Result<(), LabError> {
     let failed = |what: &str, source| LabError::Io { what: format!("protect {what}"), source };
     // The outer process shares our mounts, and still has to remove its pid file.
     unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("the system", errno.into()))?;
-    for (target, kept) in mounts("thread-self").map_err(|error| failed("the system", error))? {
+    for (target, kept_flags) in
+        mounts("thread-self").map_err(|error| failed("the system", error))?
+    {
         if target.starts_with(FILES) || target.starts_with("/proc") {
             continue;
         }
-        match make_read_only(&target, kept) {
+        match make_read_only(&target, kept_flags) {
             // A mount that is hidden or inaccessible for us is so for scripts too.
             Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::EACCES | Errno::ESTALE) => {}
             Err(errno) => return Err(failed(&target.to_string_lossy(), errno.into())),
@@ -59,7 +61,7 @@ impl Namespace {
             if has_one_user {
                 merge_users()?;
             }
-            cover_folders()
+            mount_overlays()
         })
         .map_err(|source| LabError::Io { what: format!("confine {}", self.name()), source })?;
         self.is_confined.store(true, Ordering::Relaxed);
@@ -89,9 +91,9 @@ impl Namespace {
 
 /// Mounts overlays on the system's directories. Read-only mounts are not enough: a check could not write its log, and
 /// sockets and FIFOs would still reach their real listeners.
-fn cover_folders() -> io::Result<()> {
+fn mount_overlays() -> io::Result<()> {
     fs::create_dir(CHANGES)?;
-    mount(Some("changes"), CHANGES, Some("tmpfs"), MsFlags::MS_NOSUID, Some(ROOM))?;
+    mount(Some("changes"), CHANGES, Some("tmpfs"), MsFlags::MS_NOSUID, Some(TMPFS_OPTIONS))?;
     // Our thread is not in the host's /proc.
     let mounts = mounts("1")?;
     // An overlay would hide the mounts below it.
@@ -101,7 +103,7 @@ fn cover_folders() -> io::Result<()> {
     // Split only two levels deep, because a container host has hundreds of mounts.
     let folders = folders_in(Path::new("/"))
         .into_iter()
-        .chain(COVERED.map(PathBuf::from))
+        .chain(EXTRA_OVERLAYS.map(PathBuf::from))
         .flat_map(split)
         .flat_map(split)
         .filter(|it| !has_mounts(it));
@@ -109,9 +111,9 @@ fn cover_folders() -> io::Result<()> {
         // Keep `noexec`: a script that cannot run on the real machine must not run here.
         let below = mounts.iter().filter(|(it, _)| folder.starts_with(it));
         let nearest = below.max_by_key(|(it, _)| it.as_os_str().len());
-        let kept = nearest.map_or(MsFlags::empty(), |(_, kept)| *kept);
+        let kept_flags = nearest.map_or(MsFlags::empty(), |(_, kept_flags)| *kept_flags);
         // Where the kernel refuses, the folder stays read-only.
-        let _ = cover(&folder, kept, &format!("{CHANGES}/{number}"));
+        let _ = mount_overlay(&folder, kept_flags, &format!("{CHANGES}/{number}"));
     }
     Ok(())
 }
@@ -119,10 +121,10 @@ fn cover_folders() -> io::Result<()> {
 fn folders_in(parent: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     let folders = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
-    folders.map(|it| it.path()).filter(|it| !UNCOVERED.map(Path::new).contains(&&**it)).collect()
+    folders.map(|it| it.path()).filter(|it| !NO_OVERLAY.map(Path::new).contains(&&**it)).collect()
 }
 
-fn cover(folder: &Path, kept: MsFlags, changes: &str) -> io::Result<()> {
+fn mount_overlay(folder: &Path, kept_flags: MsFlags, changes: &str) -> io::Result<()> {
     // These characters are special in mount options.
     let lower = folder.to_str().filter(|it| !it.contains([',', ':', '\\']));
     let lower = lower.ok_or(io::ErrorKind::InvalidInput)?;
@@ -134,30 +136,30 @@ fn cover(folder: &Path, kept: MsFlags, changes: &str) -> io::Result<()> {
     // Without root there is only one user.
     let _ = chown(&upper, Some(real.uid()), Some(real.gid()));
     let layers = format!("lowerdir={lower},upperdir={upper},workdir={work}");
-    Ok(mount(Some("changes"), folder, Some("overlay"), kept, Some(layers.as_str()))?)
+    Ok(mount(Some("changes"), folder, Some("overlay"), kept_flags, Some(layers.as_str()))?)
 }
 
-fn make_read_only(target: &Path, kept: MsFlags) -> nix::Result<()> {
+fn make_read_only(target: &Path, kept_flags: MsFlags) -> nix::Result<()> {
     let none: Option<&str> = None;
-    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept;
+    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept_flags;
     mount(none, target, none, flags, none)
 }
 
 /// The mounts of a process, each with the flags that the kernel refuses to drop without root.
 fn mounts(process: &str) -> io::Result<Vec<(PathBuf, MsFlags)>> {
-    let of_line = |line: &[u8]| {
+    let parse_line = |line: &[u8]| {
         let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let [_, target, _, options, ..] = fields[..] else { return None };
-        let kept = options.split(|byte| *byte == b',').filter_map(|option| match option {
+        let kept_flags = options.split(|byte| *byte == b',').filter_map(|option| match option {
             b"nosuid" => Some(MsFlags::MS_NOSUID),
             b"nodev" => Some(MsFlags::MS_NODEV),
             b"noexec" => Some(MsFlags::MS_NOEXEC),
             _ => None,
         });
-        Some((unescaped(target), kept.collect()))
+        Some((unescaped(target), kept_flags.collect()))
     };
     let list = fs::read(format!("/proc/{process}/mounts"))?;
-    Ok(list.split(|byte| *byte == b'\n').filter_map(of_line).collect())
+    Ok(list.split(|byte| *byte == b'\n').filter_map(parse_line).collect())
 }
 
 /// Decodes a path from `/proc/PID/mounts`, where a space is `\040`.

@@ -24,27 +24,27 @@ pub struct Scenario {
     build: fn([&Subject; 2]) -> Result<Cluster, LabError>,
     play: fn(&mut Cluster, &mut Narrator<'_>) -> Result<(), LabError>,
     /// What the nodes must report after the scenario has been played.
-    pub answers: &'static [Answer],
+    pub diagnoses: &'static [Diagnosis],
 }
 
 /// A `standfast` command that must name the cause of an incident in its first lines.
 #[derive(Debug, Clone, Copy)]
-pub struct Answer {
+pub struct Diagnosis {
     /// The number of the node to run it on.
     pub node: usize,
     /// The arguments, such as `explain WEB`.
     pub command: &'static str,
     /// Texts that the first lines must contain, in this order.
-    pub says: &'static [&'static str],
+    pub expected: &'static [&'static str],
 }
 
 /// All scenarios. The first is the default.
 pub const ALL: [Scenario; 3 + incident::ALL.len()] = {
     let mut all = [SETUPS[0]; 3 + incident::ALL.len()];
-    let mut place = 0;
-    while place < all.len() {
-        all[place] = if place < 3 { SETUPS[place] } else { incident::ALL[place - 3] };
-        place += 1;
+    let mut index = 0;
+    while index < all.len() {
+        all[index] = if index < 3 { SETUPS[index] } else { incident::ALL[index - 3] };
+        index += 1;
     }
     all
 };
@@ -66,7 +66,7 @@ const SETUPS: [Scenario; 3] = [
         about: "n1 and n2 share an address and have a proxy; n3 and n4 are web servers.",
         build: demo::build,
         play: |cluster, narrator| demo::play(cluster, narrator).map(drop),
-        answers: &[],
+        diagnoses: &[],
     },
     Scenario {
         name: "apache",
@@ -74,7 +74,7 @@ const SETUPS: [Scenario; 3] = [
                 and share an address by priorities 101, 100 and 99.",
         build: apache::build,
         play: apache::play,
-        answers: &[],
+        diagnoses: &[],
     },
     Scenario {
         name: "galera",
@@ -82,7 +82,7 @@ const SETUPS: [Scenario; 3] = [
                 mariadb -h 198.51.100.100 -P 3030 -u app -plab (on the client).",
         build: galera::build,
         play: galera::play,
-        answers: &[],
+        diagnoses: &[],
     },
 ];
 
@@ -100,29 +100,31 @@ impl Scenario {
 
     /// Plays the scenario and describes each step. Fails if the behaviour differs from the tutorial.
     pub fn play(&self, cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
-        let since = if self.answers.is_empty() { String::new() } else { next_second() };
+        let since = if self.diagnoses.is_empty() { String::new() } else { next_second() };
         (self.play)(cluster, narrator)?;
         let mut missing = Vec::new();
-        for answer in self.answers {
-            let node = answer.node;
-            let command = match answer.command {
+        for diagnosis in self.diagnoses {
+            let node = diagnosis.node;
+            let command = match diagnosis.command {
                 "timeline" => format!("timeline --since {since}"),
                 command => command.to_owned(),
             };
             narrator.line(&format!("\n$ standfast {command}     (on n{node})"))?;
-            let (text, is_good) = answer.wait(cluster, &command);
-            let shown: Vec<&str> = text.lines().take(SHOWN).collect();
+            let (text, is_match) = diagnosis.wait(cluster, &command);
+            let shown: Vec<&str> = text.lines().take(SHOWN_LINES).collect();
             narrator.line(&shown.join("\n"))?;
-            if !is_good {
+            if !is_match {
                 missing.push(format!(
                     "n{node}: the output of standfast {command} lacks {:?}",
-                    answer.says
+                    diagnosis.expected
                 ));
             }
         }
-        match cluster.late(&missing.join("\n")) {
+        match cluster.timeout_error(&missing.join("\n")) {
             _ if missing.is_empty() => Ok(()),
-            LabError::Late { what, .. } => Err(LabError::Late { what, limit: PROMPT }),
+            LabError::Timeout { what, .. } => {
+                Err(LabError::Timeout { what, limit: DIAGNOSIS_TIMEOUT })
+            }
             other => Err(other),
         }
     }
@@ -136,36 +138,36 @@ fn next_second() -> String {
     };
     let before = shown();
     let next = || shown().filter(|now| Some(now) != before.as_ref());
-    wait_for("the next second", PROMPT, next).unwrap_or_default()
+    wait_for("the next second", DIAGNOSIS_TIMEOUT, next).unwrap_or_default()
 }
 
 /// The cause must appear within this many lines, which is what a paged operator reads.
-const FIRST: usize = 6;
+const CAUSE_LINES: usize = 6;
 /// The number of output lines that are shown.
-const SHOWN: usize = 12;
+const SHOWN_LINES: usize = 12;
 /// The cause must be reported within this time. A proxy samples its counters every five seconds, and needs two samples.
-const PROMPT: Duration = Duration::from_secs(15);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(15);
 
-impl Answer {
+impl Diagnosis {
     /// Repeats the command until its first lines name the cause. Returns the last output, and whether it does.
     fn wait(&self, cluster: &Cluster, command: &str) -> (String, bool) {
         let machine = cluster.lab().node(self.node);
         let words: Vec<&str> =
             ["/run/lab/standfast"].into_iter().chain(command.split(' ')).collect();
         let mut last = String::new();
-        let found = wait_for("the cause is named", PROMPT, || {
-            last = machine.told(&words).unwrap_or_else(|error| error.to_string());
-            self.is_in(&last)
+        let found = wait_for("the cause is named", DIAGNOSIS_TIMEOUT, || {
+            last = machine.output(&words).unwrap_or_else(|error| error.to_string());
+            self.matches(&last)
         });
         (last, found.is_ok())
     }
 
     /// Whether the first lines contain the expected texts, ignoring line breaks.
-    fn is_in(&self, text: &str) -> bool {
-        let first = text.lines().take(FIRST).flat_map(str::split_whitespace);
+    fn matches(&self, text: &str) -> bool {
+        let first = text.lines().take(CAUSE_LINES).flat_map(str::split_whitespace);
         let first = first.collect::<Vec<_>>().join(" ");
         let mut rest = first.as_str();
-        self.says.iter().all(|part| {
+        self.expected.iter().all(|part| {
             let after = rest.split_once(part).map(|(_, after)| after);
             rest = after.unwrap_or_default();
             after.is_some()
@@ -182,5 +184,5 @@ fn start_node(
     vrrp: &str,
 ) -> Result<(), LabError> {
     cluster.start(number, &subject.proxy()?, proxy)?;
-    cluster.start(number, &subject.at_home(), vrrp).map(drop)
+    cluster.start(number, &subject.with_standard_config(), vrrp).map(drop)
 }

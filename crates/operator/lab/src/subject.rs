@@ -15,7 +15,7 @@ use crate::LabError;
 
 /// The configuration file of a [`Subject::proxy`].
 pub const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
-/// The configuration file of a daemon after [`Subject::at_home`].
+/// The configuration file of a daemon after [`Subject::with_standard_config`].
 pub const KEEPALIVED_CONF: &str = "/etc/keepalived/keepalived.conf";
 
 const STANDFAST: &str = "standfast";
@@ -28,7 +28,7 @@ pub struct Subject {
     /// The path of the executable.
     pub program: PathBuf,
     /// `argv[0]`.
-    pub called: String,
+    pub process_name: String,
     /// Arguments that are always passed. They must keep the program in the foreground.
     pub arguments: Vec<String>,
     /// Default options, which a test can replace.
@@ -52,7 +52,7 @@ pub enum Ready {
     /// It writes this pid file, in the machine's `/run` or `/tmp`.
     File(String),
     /// It accepts TCP connections from its own machine at this address.
-    Answer(SocketAddr),
+    Listening(SocketAddr),
 }
 
 /// Which tests a run includes.
@@ -97,7 +97,7 @@ impl Subject {
         Self {
             name: name.to_owned(),
             program: program.into(),
-            called: name.to_owned(),
+            process_name: name.to_owned(),
             arguments: Vec::new(),
             options: Vec::new(),
             environment: Vec::new(),
@@ -112,7 +112,7 @@ impl Subject {
     fn like_keepalived(name: &str, program: PathBuf) -> Self {
         let config = "/run/keepalived.conf";
         Self {
-            called: "keepalived".to_owned(),
+            process_name: "keepalived".to_owned(),
             arguments: ["-n", "-l", "-G", "-f", config].map(str::to_owned).to_vec(),
             options: vec!["-D".to_owned()],
             config: config.to_owned(),
@@ -125,7 +125,7 @@ impl Subject {
     fn like_haproxy(name: &str, program: PathBuf) -> Self {
         let config = HAPROXY_CFG;
         Self {
-            called: "haproxy".to_owned(),
+            process_name: "haproxy".to_owned(),
             arguments: ["-Ws", "-f", config, "-p", "/run/haproxy.pid"].map(str::to_owned).to_vec(),
             config: config.to_owned(),
             ready: Ready::Line("Loading success".to_owned()),
@@ -136,7 +136,7 @@ impl Subject {
 
     /// The proxy that goes with this VRRP daemon: Standfast for Standfast, and HAProxy (`$HAPROXY_BIN`, or the
     /// installed one) for Keepalived. Its file is in `/etc`, so the machine must be a host
-    /// ([`crate::Namespace::settle`]).
+    /// ([`crate::Namespace::make_host`]).
     pub fn proxy(&self) -> Result<Self, LabError> {
         if self.is_standfast() {
             return Ok(Self::like_haproxy(STANDFAST, self.program.clone()));
@@ -152,10 +152,15 @@ impl Subject {
 
     /// The VRRP daemon with its file at the standard path, for a machine with its own `/etc`.
     #[must_use]
-    pub fn at_home(&self) -> Self {
+    pub fn with_standard_config(&self) -> Self {
         let config = KEEPALIVED_CONF.to_owned();
-        let move_in = |it: &String| if *it == self.config { config.clone() } else { it.clone() };
-        Self { arguments: self.arguments.iter().map(move_in).collect(), config, ..self.clone() }
+        let replace_path =
+            |it: &String| if *it == self.config { config.clone() } else { it.clone() };
+        Self {
+            arguments: self.arguments.iter().map(replace_path).collect(),
+            config,
+            ..self.clone()
+        }
     }
 
     /// Keepalived: `$KEEPALIVED_BIN`, or where distributions install it.
@@ -186,14 +191,15 @@ impl Subject {
     #[must_use]
     pub fn standfast_at(path: &Path) -> Option<Self> {
         let program = path.canonicalize().ok()?;
-        let answer = Command::new(&program)
+        let output = Command::new(&program)
             .arg("--version")
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .output()
             .ok()?;
-        let ours = String::from_utf8_lossy(&answer.stdout).to_lowercase().contains("standfast");
-        (answer.status.success() && ours).then(|| Self::like_keepalived(STANDFAST, program))
+        let is_standfast =
+            String::from_utf8_lossy(&output.stdout).to_lowercase().contains("standfast");
+        (output.status.success() && is_standfast).then(|| Self::like_keepalived(STANDFAST, program))
     }
 
     /// Whether the program is Standfast, whatever its `argv[0]`.

@@ -20,12 +20,12 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
-use crate::capture::{Capture, Port, Seen};
+use crate::capture::{Capture, CapturedFrame, Port};
 use crate::daemon::Daemon;
-use crate::enclosure::FILES;
 use crate::journal::{Journal, wait_until};
 use crate::meter::Meter;
 use crate::packet::{Advert, Packet};
+use crate::sandbox::FILES;
 use crate::subject::Subject;
 use crate::watch::{AddressChange, Watcher};
 use crate::{LabError, Namespace};
@@ -77,7 +77,7 @@ pub struct Lab {
     daemons: Vec<Option<Daemon>>,
     _capture: Capture,
     _watchers: Vec<Watcher>,
-    frames: Journal<Seen>,
+    frames: Journal<CapturedFrame>,
     changes: Journal<AddressChange>,
     nodes: Vec<Namespace>,
     client: Namespace,
@@ -134,7 +134,7 @@ impl Lab {
         let client = make("client")?;
         let machines = || nodes.iter().chain([&client]);
         for machine in machines() {
-            prepare(machine)?;
+            disable_dad(machine)?;
         }
         let changes = Journal::default();
         let watchers = nodes
@@ -155,14 +155,14 @@ impl Lab {
                 let _ = writeln!(wiring, "link set {port} master sw{link} up");
             }
         }
-        switch.feed(&["ip", "-batch", "-"], &wiring)?;
+        switch.run_with_input(&["ip", "-batch", "-"], &wiring)?;
         for (index, machine) in machines().enumerate() {
-            let links = (0..plan.links).map(|link| interface(index, plan.nodes, link));
+            let links = (0..plan.links).map(|link| interface_commands(index, plan.nodes, link));
             let batch = format!("link set lo up\n{}", links.collect::<String>());
-            machine.feed(&["ip", "-batch", "-"], &batch)?;
+            machine.run_with_input(&["ip", "-batch", "-"], &batch)?;
         }
         for machine in machines() {
-            carrier(machine, plan.links)?;
+            wait_for_carrier(machine, plan.links)?;
         }
         let ports = ports(&switch, &nodes, &client, plan.links)?;
         let frames = Journal::default();
@@ -194,11 +194,16 @@ impl Lab {
     }
 
     /// Removes all but a machine's own addresses, as a reboot would.
-    pub(crate) fn readdress(&self, number: usize) -> Result<(), LabError> {
+    pub(crate) fn reset_addresses(&self, number: usize) -> Result<(), LabError> {
         let links = (0..self.links).map(|link| {
-            format!("addr flush dev eth{link}\n{}", interface(number - 1, self.nodes.len(), link))
+            format!(
+                "addr flush dev eth{link}\n{}",
+                interface_commands(number - 1, self.nodes.len(), link)
+            )
         });
-        self.node(number).feed(&["ip", "-batch", "-"], &links.collect::<String>()).map(drop)
+        self.node(number)
+            .run_with_input(&["ip", "-batch", "-"], &links.collect::<String>())
+            .map(drop)
     }
 
     /// The machine with this number, from 1.
@@ -338,7 +343,7 @@ impl Lab {
 
     /// Everything that was captured.
     #[must_use]
-    pub fn frames(&self) -> &Journal<Seen> {
+    pub fn frames(&self) -> &Journal<CapturedFrame> {
         &self.frames
     }
 
@@ -352,12 +357,12 @@ impl Lab {
     #[must_use]
     pub fn adverts(&self, number: usize, since: Duration) -> Vec<(Duration, Advert)> {
         let name = self.node(number).name();
-        self.frames.look(|frames| {
+        self.frames.with_entries(|frames| {
             frames
                 .iter()
-                .filter(|seen| seen.node == name && seen.at >= since)
-                .filter_map(|seen| match &seen.packet {
-                    Packet::Advert(advert) => Some((seen.at, (**advert).clone())),
+                .filter(|frame| frame.node == name && frame.at >= since)
+                .filter_map(|frame| match &frame.packet {
+                    Packet::Advert(advert) => Some((frame.at, (**advert).clone())),
                     _ => None,
                 })
                 .collect()
@@ -375,12 +380,14 @@ impl Lab {
     ) -> Option<(Duration, Advert)> {
         let name = self.node(number).name();
         self.frames.wait(limit, |frames| {
-            frames.iter().filter(|seen| seen.node == name && seen.at >= since).find_map(|seen| {
-                match &seen.packet {
-                    Packet::Advert(advert) if wanted(advert) => Some((seen.at, (**advert).clone())),
+            frames.iter().filter(|frame| frame.node == name && frame.at >= since).find_map(
+                |frame| match &frame.packet {
+                    Packet::Advert(advert) if wanted(advert) => {
+                        Some((frame.at, (**advert).clone()))
+                    }
                     _ => None,
-                }
-            })
+                },
+            )
         })
     }
 
@@ -388,7 +395,7 @@ impl Lab {
     #[must_use]
     pub fn holds(&self, number: usize, address: IpAddr) -> bool {
         let name = self.node(number).name();
-        self.changes.look(|changes| {
+        self.changes.with_entries(|changes| {
             changes
                 .iter()
                 .rev()
@@ -426,28 +433,28 @@ impl Lab {
 
     /// The recent logs, packets and address changes, for a failure report.
     #[must_use]
-    pub fn story(&self) -> String {
-        let mut story = String::new();
+    pub fn diagnostics(&self) -> String {
+        let mut text = String::new();
         for (number, daemon) in self.daemons() {
-            let _ = writeln!(story, "log of n{number} ({}):", daemon.subject());
-            story += &daemon.tail(60);
+            let _ = writeln!(text, "log of n{number} ({}):", daemon.subject());
+            text += &daemon.tail(60);
         }
-        story += "packets:\n";
-        self.frames.look(|frames| {
-            for seen in &frames[frames.len().saturating_sub(60)..] {
-                let at = seen.at.as_secs_f64();
-                let _ = writeln!(story, "  {at:8.3} {}/{} {}", seen.node, seen.link, seen.packet);
+        text += "packets:\n";
+        self.frames.with_entries(|frames| {
+            for frame in &frames[frames.len().saturating_sub(60)..] {
+                let at = frame.at.as_secs_f64();
+                let _ = writeln!(text, "  {at:8.3} {}/{} {}", frame.node, frame.link, frame.packet);
             }
         });
-        story += "addresses:\n";
-        self.changes.look(|changes| {
+        text += "addresses:\n";
+        self.changes.with_entries(|changes| {
             for change in &changes[changes.len().saturating_sub(40)..] {
                 let sign = if change.added { '+' } else { '-' };
                 let at = change.at.as_secs_f64();
-                let _ = writeln!(story, "  {at:8.3} {} {sign} {}", change.node, change.address);
+                let _ = writeln!(text, "  {at:8.3} {} {sign} {}", change.node, change.address);
             }
         });
-        story
+        text
     }
 }
 
@@ -461,7 +468,7 @@ fn mac(index: usize, link: usize) -> String {
 }
 
 /// The `ip -batch` commands that set up a machine's interface.
-fn interface(index: usize, nodes: usize, link: usize) -> String {
+fn interface_commands(index: usize, nodes: usize, link: usize) -> String {
     let [v4, v6] = addresses(index, nodes, link);
     format!(
         "link set eth{link} up\naddr add {v4}/24 brd + dev eth{link}\n\
@@ -477,7 +484,7 @@ fn addresses(index: usize, nodes: usize, link: usize) -> [String; 2] {
 }
 
 /// No duplicate address detection: addresses are usable at once, as on a quiet network.
-fn prepare(machine: &Namespace) -> Result<(), LabError> {
+fn disable_dad(machine: &Namespace) -> Result<(), LabError> {
     machine
         .run(|| {
             for scope in ["all", "default"] {
@@ -495,7 +502,7 @@ fn prepare(machine: &Namespace) -> Result<(), LabError> {
 }
 
 /// Waits until all links of a machine are up. The kernel reports the carrier with a delay.
-fn carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
+fn wait_for_carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
     let limit = Duration::from_secs(10);
     wait_until(limit, || {
         let text = machine.command("ip -j link show").ok()?;
@@ -503,7 +510,7 @@ fn carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
         let up = list.as_array()?.iter().filter(|link| link["operstate"] == "UP").count();
         (up >= links).then_some(())
     })
-    .ok_or_else(|| LabError::Late { what: format!("links of {}", machine.name()), limit })
+    .ok_or_else(|| LabError::Timeout { what: format!("links of {}", machine.name()), limit })
 }
 
 /// The ports of the switch by the kernel's index.
@@ -515,7 +522,7 @@ fn ports(
 ) -> Result<Vec<Port>, LabError> {
     let text = switch.command("ip -j link show")?;
     let list: serde_json::Value =
-        serde_json::from_str(&text).map_err(|_| LabError::Gone("ip -j link show".into()))?;
+        serde_json::from_str(&text).map_err(|_| LabError::Missing("ip -j link show".into()))?;
     let index = |name: &str| {
         let all = list.as_array()?;
         let entry = all.iter().find(|entry| entry["ifname"] == name)?;
@@ -525,7 +532,7 @@ fn ports(
     for machine in nodes.iter().chain([client]) {
         for link in 0..links {
             let name = port(machine.name(), link);
-            let index = index(&name).ok_or_else(|| LabError::Gone(name.clone()))?;
+            let index = index(&name).ok_or_else(|| LabError::Missing(name.clone()))?;
             ports.push(Port { index, node: machine.name().to_owned(), link });
         }
     }

@@ -11,23 +11,23 @@ use crate::journal::Journal;
 use crate::{Lab, Namespace};
 
 /// The connect timeout. A handshake on the same switch takes far less, even on a busy machine.
-const CONNECT: Duration = Duration::from_millis(300);
-const ANSWER: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One request and its result.
 #[derive(Debug, Clone)]
 pub struct Visit {
     /// When the request started, on the lab's clock.
-    pub began: Duration,
+    pub started: Duration,
     /// When the response arrived or the client gave up.
     pub ended: Duration,
     /// The response, or the error.
-    pub answer: Result<String, String>,
+    pub response: Result<String, String>,
 }
 
 /// The impact on clients in a period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Noticed {
+pub struct Impact {
     /// The number of failed requests.
     pub failed: usize,
     /// The longest time between two successful responses.
@@ -48,15 +48,15 @@ impl Visitor {
         lab: &Lab,
         machine: &Namespace,
         pause: Duration,
-        mut ask: impl FnMut() -> Result<String, String> + Send + 'static,
+        mut request: impl FnMut() -> Result<String, String> + Send + 'static,
     ) -> Self {
         let (stop, visits) = (Arc::new(AtomicBool::new(false)), Journal::default());
-        let (still, log, clock) = (Arc::clone(&stop), visits.clone(), lab.clock());
+        let (thread_stop, log, clock) = (Arc::clone(&stop), visits.clone(), lab.clock());
         let visit = move || {
-            while !still.load(Ordering::Relaxed) {
-                let began = clock.now();
-                let answer = ask();
-                log.push(Visit { began, ended: clock.now(), answer });
+            while !thread_stop.load(Ordering::Relaxed) {
+                let started = clock.now();
+                let response = request();
+                log.push(Visit { started, ended: clock.now(), response });
                 thread::sleep(pause);
             }
         };
@@ -73,8 +73,8 @@ impl Visitor {
         wanted: impl Fn(&str) -> bool,
     ) -> Option<String> {
         self.visits.wait(limit, |visits| {
-            let after = visits.iter().rev().take_while(|it| it.began >= since);
-            after.filter_map(|it| it.answer.as_ref().ok()).find(|it| wanted(it)).cloned()
+            let after = visits.iter().rev().take_while(|it| it.started >= since);
+            after.filter_map(|it| it.response.as_ref().ok()).find(|it| wanted(it)).cloned()
         })
     }
 
@@ -82,28 +82,32 @@ impl Visitor {
     #[must_use]
     pub fn next(&self, count: usize, since: Duration, limit: Duration) -> Option<Vec<String>> {
         self.visits.wait(limit, |visits| {
-            let after = visits.iter().skip(visits.partition_point(|it| it.began < since));
-            let good: Vec<_> = after.filter_map(|it| it.answer.clone().ok()).take(count).collect();
+            let after = visits.iter().skip(visits.partition_point(|it| it.started < since));
+            let good: Vec<_> =
+                after.filter_map(|it| it.response.clone().ok()).take(count).collect();
             (good.len() == count).then_some(good)
         })
     }
 
     /// The impact since `since`. An outage that has not ended counts up to the last request.
     #[must_use]
-    pub fn noticed(&self, since: Duration) -> Noticed {
-        self.visits.look(|visits| noticed(visits, since))
+    pub fn impact(&self, since: Duration) -> Impact {
+        self.visits.with_entries(|visits| impact(visits, since))
     }
 
     /// All successful responses so far.
     #[must_use]
-    pub fn answers(&self) -> Vec<String> {
-        self.visits.look(|visits| visits.iter().filter_map(|it| it.answer.clone().ok()).collect())
+    pub fn responses(&self) -> Vec<String> {
+        self.visits.with_entries(|visits| {
+            visits.iter().filter_map(|it| it.response.clone().ok()).collect()
+        })
     }
 
     /// The error of the last failed request.
     #[must_use]
-    pub fn complaint(&self) -> Option<String> {
-        self.visits.look(|visits| visits.iter().rev().find_map(|it| it.answer.clone().err()))
+    pub fn last_error(&self) -> Option<String> {
+        self.visits
+            .with_entries(|visits| visits.iter().rev().find_map(|it| it.response.clone().err()))
     }
 }
 
@@ -116,19 +120,19 @@ impl Drop for Visitor {
     }
 }
 
-fn noticed(visits: &[Visit], since: Duration) -> Noticed {
+fn impact(visits: &[Visit], since: Duration) -> Impact {
     let first = visits.partition_point(|it| it.ended < since);
-    let good = |it: &&Visit| it.answer.is_ok();
+    let good = |it: &&Visit| it.response.is_ok();
     let mut last = visits[..first].iter().rev().find(good).map_or(since, |it| it.ended);
-    let mut noticed = Noticed::default();
+    let mut impact = Impact::default();
     for visit in &visits[first..] {
-        noticed.longest = noticed.longest.max(visit.ended.saturating_sub(last));
-        match visit.answer {
+        impact.longest = impact.longest.max(visit.ended.saturating_sub(last));
+        match visit.response {
             Ok(_) => last = visit.ended,
-            Err(_) => noticed.failed += 1,
+            Err(_) => impact.failed += 1,
         }
     }
-    noticed
+    impact
 }
 
 /// Requests a page over a new connection each time, and keeps the last cookie that it received.
@@ -154,8 +158,8 @@ impl Browser {
 
     /// The body of the page, or the error that a user would see.
     pub fn page(&mut self) -> Result<String, String> {
-        let answer = self.ask().map_err(|error| error.to_string())?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or("no response")?;
+        let response = self.fetch().map_err(|error| error.to_string())?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or("no response")?;
         let mut lines = head.lines();
         let status = lines.next().unwrap_or_default();
         if status.split(' ').nth(1) != Some("200") {
@@ -169,17 +173,17 @@ impl Browser {
         Ok(body.trim_end().to_owned())
     }
 
-    fn ask(&self) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.server, CONNECT)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+    fn fetch(&self) -> std::io::Result<String> {
+        let mut stream = TcpStream::connect_timeout(&self.server, CONNECT_TIMEOUT)?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let cookie = self.cookie.as_ref().map(|it| format!("Cookie: {it}\r\n")).unwrap_or_default();
         let (host, path) = (self.server, self.path);
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{cookie}Connection: close\r\n\r\n");
         stream.write_all(request.as_bytes())?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer)?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        Ok(String::from_utf8_lossy(&response).into_owned())
     }
 }
 
@@ -188,12 +192,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stretch_begins_with_the_last_good_answer_before_it() {
+    fn outage_starts_at_last_success_before_the_period() {
         let ms = Duration::from_millis;
-        let visit = |began, ended, good| Visit {
-            began: ms(began),
+        let visit = |started, ended, good| Visit {
+            started: ms(started),
             ended: ms(ended),
-            answer: if good { Ok(String::new()) } else { Err(String::new()) },
+            response: if good { Ok(String::new()) } else { Err(String::new()) },
         };
         let visits = [
             visit(0, 1, false),
@@ -202,9 +206,9 @@ mod tests {
             visit(330, 331, true),
             visit(340, 345, true),
         ];
-        assert_eq!(noticed(&visits, ms(15)), Noticed { failed: 1, longest: ms(320) });
-        assert_eq!(noticed(&visits, ms(335)), Noticed { failed: 0, longest: ms(14) });
+        assert_eq!(impact(&visits, ms(15)), Impact { failed: 1, longest: ms(320) });
+        assert_eq!(impact(&visits, ms(335)), Impact { failed: 0, longest: ms(14) });
         // The outage has not ended yet.
-        assert_eq!(noticed(&visits[..3], ms(15)), Noticed { failed: 1, longest: ms(309) });
+        assert_eq!(impact(&visits[..3], ms(15)), Impact { failed: 1, longest: ms(309) });
     }
 }

@@ -15,10 +15,10 @@ use std::time::Duration;
 use crate::LabError;
 
 /// The environment variable that is set inside the virtual machine.
-const MARK: &str = "STANDFAST_LAB_VM";
+const INSIDE_VARIABLE: &str = "STANDFAST_LAB_VM";
 
 /// If this variable is `always`, a virtual machine is used even when this kernel has IPVS.
-const CHOICE: &str = "STANDFAST_VM";
+const FORCE_VARIABLE: &str = "STANDFAST_VM";
 
 /// The size and time limit of the virtual machine.
 #[derive(Debug, Clone, Copy)]
@@ -33,12 +33,12 @@ pub struct Size {
 /// Whether this process is the re-executed one, on a kernel with IPVS.
 #[must_use]
 pub fn inside() -> bool {
-    std::env::var_os(MARK).is_some()
+    std::env::var_os(INSIDE_VARIABLE).is_some()
 }
 
 /// Runs the calling program with `arguments` on a kernel with IPVS, and passes each line of its output to `line`. The
 /// exit status is 124 after a timeout, and 125 if the machine died, in which case the last lines are the kernel's.
-pub fn again<S: AsRef<OsStr>>(
+pub fn rerun<S: AsRef<OsStr>>(
     size: Size,
     arguments: &[S],
     mut line: impl FnMut(&str),
@@ -53,8 +53,8 @@ pub fn again<S: AsRef<OsStr>>(
     ] {
         command.arg(option).arg(value.to_string());
     }
-    if std::env::var(CHOICE).is_ok_and(|choice| choice == "always") {
-        command.env_remove(CHOICE);
+    if std::env::var(FORCE_VARIABLE).is_ok_and(|choice| choice == "always") {
+        command.env_remove(FORCE_VARIABLE);
     } else {
         command.arg("--if-needed");
     }
@@ -62,7 +62,7 @@ pub fn again<S: AsRef<OsStr>>(
         .arg("--")
         .arg(std::env::current_exe().map_err(io)?)
         .args(arguments)
-        .env(MARK, "1")
+        .env(INSIDE_VARIABLE, "1")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()

@@ -52,14 +52,14 @@ fn demo(standfast: &Path) -> Result<(), LabError> {
 
 fn scenario(standfast: &Path, name: &str) -> Result<(), LabError> {
     let scenario =
-        Scenario::find(name).ok_or_else(|| LabError::Gone(format!("scenario {name}")))?;
-    lab::enter_known_as(Some(&interactive::register()))?;
+        Scenario::find(name).ok_or_else(|| LabError::Missing(format!("scenario {name}")))?;
+    lab::enter_with_pid_file(Some(&interactive::pid_file()))?;
     let subject = subject(standfast)?;
     interactive::run(&scenario, [&subject, &subject], &mut stdin().lock(), &mut stdout())
 }
 
 fn files(standfast: &Path, files: &[OsString]) -> Result<ExitCode, LabError> {
-    lab::enter_known_as(Some(&interactive::register()))?;
+    lab::enter_with_pid_file(Some(&interactive::pid_file()))?;
     // Only the inner process reads the files, because a pipe can be read once.
     let failed = |source| LabError::Io { what: "read the files with standfast".into(), source };
     let mut reader = Command::new(standfast);
@@ -78,5 +78,6 @@ fn files(standfast: &Path, files: &[OsString]) -> Result<ExitCode, LabError> {
 }
 
 fn subject(standfast: &Path) -> Result<Subject, LabError> {
-    Subject::standfast_at(standfast).ok_or_else(|| LabError::Gone(standfast.display().to_string()))
+    Subject::standfast_at(standfast)
+        .ok_or_else(|| LabError::Missing(standfast.display().to_string()))
 }

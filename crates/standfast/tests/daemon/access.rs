@@ -3,7 +3,7 @@
 use lab::journal::satisfies;
 
 use crate::Test;
-use crate::api::{ask, start_proxy_with};
+use crate::api::{call_api, start_proxy_with};
 use crate::stage::{CONFIG, CONFIG_PATH, Stage, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -16,7 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
 const TLS: &str = "api_tls_certificate /run/api.crt\n api_tls_key /run/api.key";
 
 fn shell(stage: &Stage, node: usize, script: &str) -> String {
-    stage.lab.node(node).feed(&["sh", "-e"], script).expect("the script succeeds")
+    stage.lab.node(node).run_with_input(&["sh", "-e"], script).expect("the script succeeds")
 }
 
 /// The response body and status, or curl's exit status.
@@ -45,7 +45,7 @@ fn config(lines: &str) -> String {
 }
 
 fn reload(stage: &Stage) -> String {
-    let (status, body) = ask(stage, "POST", "/v1/reload", "");
+    let (status, body) = call_api(stage, "POST", "/v1/reload", "");
     assert_eq!(status, 200, "{body}");
     body
 }
@@ -97,7 +97,7 @@ fn certificate(stage: &mut Stage) {
     let key = stage.lab.read(1, "/run/api.key");
     let line = key.lines().nth(2).expect("a key");
     for path in ["/v1/configuration", "/v1/status/private", "/v1/journal"] {
-        assert!(!ask(stage, "GET", path, "").1.contains(line), "{path}");
+        assert!(!call_api(stage, "GET", path, "").1.contains(line), "{path}");
     }
     assert_eq!(stage.lines(line), 0);
 }
@@ -205,6 +205,6 @@ fn backend_token(stage: &mut Stage) {
     ] {
         assert!(post(path, "{}").ends_with("\n403"), "{path}");
     }
-    let timeline = || ask(stage, "GET", "/v1/timeline", "").1;
+    let timeline = || call_api(stage, "GET", "/v1/timeline", "").1;
     until_has("with the token deploy.token", timeline);
 }

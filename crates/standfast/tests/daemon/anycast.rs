@@ -3,16 +3,16 @@
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::api::{READ_TOKEN, ask};
+use crate::api::{READ_TOKEN, call_api};
 use crate::stage::{CONFIG, CONFIG_PATH, Stage, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("interfaces_that_others_switch_off_or_delete", meddled),
+    ("interfaces_changed_by_other_programs_are_reported_and_restored", interfaces_changed),
     ("a_clean_up_withdraws_before_the_daemon_ends", cleaned_up),
-    ("nothing_is_announced_during_the_delay_of_the_start", delayed),
-    ("plan_names_the_addresses_that_go", planned),
-    ("addresses_that_the_kernel_refuses_are_measured", refused),
-    ("an_address_that_no_node_announces_is_an_outage", deserted),
+    ("nothing_is_announced_during_the_startup_delay", delayed),
+    ("plan_lists_removed_addresses", planned),
+    ("addresses_that_the_kernel_refuses_show_in_metrics", refused),
+    ("an_address_that_no_node_announces_is_an_outage", unannounced),
 ];
 
 const WEB: &str =
@@ -20,12 +20,12 @@ const WEB: &str =
 
 /// Waits until an interface has both addresses, or neither.
 fn wait_addresses(stage: &Stage, interface: &str, has: bool) {
-    let is_so = || {
+    let matches = || {
         let shown = stage.lab.node(1).command(&format!("ip address show dev {interface}")).ok()?;
         let mut addresses = ["203.0.113.80", "2001:db8:80::80"].into_iter();
         addresses.all(|it| shown.contains(it) == has).then_some(())
     };
-    until(&format!("{interface} has the addresses: {has}"), is_so);
+    until(&format!("{interface} has the addresses: {has}"), matches);
 }
 
 fn has_tun() -> bool {
@@ -34,8 +34,8 @@ fn has_tun() -> bool {
 }
 
 /// Waits until the API's response contains `wanted`.
-fn wait_told(stage: &Stage, target: &str, wanted: &str) {
-    until_has(wanted, || ask(stage, "GET", target, "").1);
+fn wait_for_response(stage: &Stage, target: &str, wanted: &str) {
+    until_has(wanted, || call_api(stage, "GET", target, "").1);
 }
 
 /// Starts the daemon and waits until it announces. Returns `false` if this user cannot create the interfaces.
@@ -49,7 +49,7 @@ fn start(stage: &mut Stage, config: &str) -> bool {
     true
 }
 
-fn meddled(stage: &mut Stage) {
+fn interfaces_changed(stage: &mut Stage) {
     if !start(stage, WEB) {
         return;
     }
@@ -104,12 +104,12 @@ fn planned(stage: &mut Stage) {
     }
     stage.write(CONFIG_PATH, &WEB.replace("web", "www").replace("113.80", "113.81"));
     let plan = || text(&stage.run("standfast", &["plan", CONFIG_PATH]).stdout);
-    let told = plan();
-    assert!(told.starts_with("! announce_instance web: 203.0.113.80 is withdrawn"), "{told}");
-    assert!(told.contains("clients may notice 1 change"), "{told}");
+    let output = plan();
+    assert!(output.starts_with("! announce_instance web: 203.0.113.80 is withdrawn"), "{output}");
+    assert!(output.contains("clients may notice 1 change"), "{output}");
     assert!(stage.run("standfast", &["handover", "web"]).status.success());
-    let told = plan();
-    assert!(told.starts_with("- announce_instance web: 203.0.113.80 is removed"), "{told}");
+    let output = plan();
+    assert!(output.starts_with("- announce_instance web: 203.0.113.80 is removed"), "{output}");
 }
 
 fn refused(stage: &mut Stage) {
@@ -123,12 +123,16 @@ fn refused(stage: &mut Stage) {
     let more = "version 3\n virtual_ipaddress_excluded {\n 2001:db8::100\n }";
     let web = WEB.replace("web {", "web {\n routing_daemon keepalived");
     stage.start(&format!("{}{web}", CONFIG.replace("version 3", more)));
-    wait_told(stage, "/metrics", r#"vrrp_addresses_missing{vrrp_instance="A"} 1"#);
-    wait_told(stage, "/metrics", r#"announce_addresses_missing{announce_instance="web"} 1"#);
-    wait_told(stage, "/v1/health", "announced without 2001:db8:80::80");
+    wait_for_response(stage, "/metrics", r#"vrrp_addresses_missing{vrrp_instance="A"} 1"#);
+    wait_for_response(
+        stage,
+        "/metrics",
+        r#"announce_addresses_missing{announce_instance="web"} 1"#,
+    );
+    wait_for_response(stage, "/v1/health", "announced without 2001:db8:80::80");
 }
 
-fn deserted(stage: &mut Stage) {
+fn unannounced(stage: &mut Stage) {
     let config = |node: usize, announcement: &str| {
         stage.lab.node(node).write_secret("/run/token", READ_TOKEN).expect("a token");
         format!(
@@ -143,8 +147,8 @@ fn deserted(stage: &mut Stage) {
     }
     stage.start_second(&second);
     assert!(stage.run("standfast", &["handover", "web"]).status.success());
-    wait_told(stage, "/v1/nodes", "no node announces 203.0.113.80");
-    wait_told(stage, "/", "1 outage");
+    wait_for_response(stage, "/v1/nodes", "no node announces 203.0.113.80");
+    wait_for_response(stage, "/", "1 outage");
     stage.lab.daemon(2).signal(Signal::SIGTERM);
-    wait_told(stage, "/", "no reachable node announces 2001:db8:80::80");
+    wait_for_response(stage, "/", "no reachable node announces 2001:db8:80::80");
 }

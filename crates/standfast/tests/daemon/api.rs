@@ -11,31 +11,33 @@ use serde_json::Value;
 use crate::Test;
 use crate::openapi::Description;
 use crate::secrets::on_terminal;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, until, wait_gone};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, ChildGuard, LIMIT, Stage, deny, send, text, until, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("answers_are_as_described", described),
-    ("events_go_on_from_a_position", events),
-    ("rights_over_tcp", rights),
+    ("responses_match_the_openapi_description", described),
+    ("event_stream_resumes_from_a_position", events),
+    ("access_over_tcp_needs_the_right_token", rights),
     ("a_stream_ends_with_its_token", withdrawn_token),
     ("a_token_without_its_file_is_revoked_by_any_reload", deleted_token),
-    ("the_group_finds_out_no_values_of_parameters", group),
-    ("a_reload_opens_its_port_to_all_and_back", wider),
-    ("a_master_says_so_while_the_balancer_hangs", hung),
+    ("api_group_cannot_read_query_values", group),
+    ("reload_switches_between_specific_and_wildcard_address", wildcard_address),
+    ("health_check_succeeds_while_the_balancer_hangs", hung),
     ("readers_of_a_journal_that_hangs_do_not_pile_up", hung_journal),
-    ("an_order_that_was_given_up_is_not_carried_out_later", given_up),
-    ("who_stalls_or_floods_harms_nobody", hostile),
-    ("who_takes_no_answers_gives_way", deaf),
-    ("who_sends_requests_ahead_gives_way", ahead),
-    ("a_crowd_displaces_no_health_check", crowd),
+    ("abandoned_command_is_not_executed_later", abandoned_command),
+    ("stalled_and_flooding_clients_do_not_block_others", hostile),
+    ("clients_that_never_read_are_evicted", never_reading),
+    ("pipelining_clients_are_evicted", pipelining),
+    ("many_clients_do_not_evict_a_health_check", crowd),
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
-    ("a_plan_reads_behind_quotes_and_each_bind_of_an_address", planned_lines),
-    ("a_plan_goes_by_the_lines_that_count", planned_conditions),
+    ("plan_handles_quotes_and_repeated_bind_addresses", planned_lines),
+    ("plan_compares_only_effective_lines", planned_conditions),
     ("a_plan_sees_certificates_maps_and_variables", planned_files),
-    ("a_plan_finds_nothing_in_the_file_that_runs", planned_same),
-    ("its_process_comes_with_clients_and_may_die", on_demand),
-    ("its_socket_is_tried_again", late_socket),
+    ("plan_of_the_loaded_file_is_empty", planned_same),
+    ("api_process_starts_on_demand_and_may_crash", on_demand),
+    ("api_socket_is_retried", late_socket),
 ];
 
 pub(crate) const SOCKET: &str = "/run/standfast/api.sock";
@@ -56,7 +58,7 @@ virtual_server 198.51.100.100 80 {
 ";
 
 pub(crate) fn connect(stage: &Stage) -> UnixStream {
-    let stream = UnixStream::connect(stage.lab.node(1).outside(SOCKET)).expect("the API");
+    let stream = UnixStream::connect(stage.lab.node(1).outer_path(SOCKET)).expect("the API");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     stream
 }
@@ -65,11 +67,11 @@ pub(crate) fn connect(stage: &Stage) -> UnixStream {
 pub(crate) fn exchange(mut stream: impl Read + Write, request: &str) -> (u16, String) {
     // The server may refuse a request before it has been sent completely.
     let _ = stream.write_all(request.as_bytes());
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("an answer");
-    let answer = String::from_utf8(answer).expect("text");
-    let status = answer.get(9..12).and_then(|status| status.parse().ok());
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{answer:?}"));
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("a response");
+    let response = String::from_utf8(response).expect("text");
+    let status = response.get(9..12).and_then(|status| status.parse().ok());
+    let (_, body) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{response:?}"));
     (status.expect("a status"), body.to_owned())
 }
 
@@ -81,12 +83,12 @@ pub(crate) fn request(method: &str, target: &str, body: &str) -> String {
     )
 }
 
-pub(crate) fn ask(stage: &Stage, method: &str, target: &str, body: &str) -> (u16, String) {
+pub(crate) fn call_api(stage: &Stage, method: &str, target: &str, body: &str) -> (u16, String) {
     exchange(connect(stage), &request(method, target, body))
 }
 
 fn value(stage: &Stage, target: &str) -> Value {
-    let (status, body) = ask(stage, "GET", target, "");
+    let (status, body) = call_api(stage, "GET", target, "");
     assert_eq!(status, 200, "{target}: {body}");
     serde_json::from_str(&body).expect("JSON")
 }
@@ -98,7 +100,7 @@ fn described(stage: &mut Stage) {
     until("the status has a balancer", both);
     let mut description = Description::read();
     let pair = r#""virtual_server":"all","real_server":"198.51.100.2","force":true"#;
-    let nobody = r#"{"virtual_server":"all","real_server":"198.51.100.9"}"#;
+    let unknown = r#"{"virtual_server":"all","real_server":"198.51.100.9"}"#;
     let (all, weight) = (format!("{{{pair}}}"), format!("{{{pair},\"weight\":5}}"));
     let deadline = format!("{{{pair},\"deadline_ms\":60000}}");
     for (method, target, body, expected) in [
@@ -142,19 +144,19 @@ fn described(stage: &mut Stage) {
             200,
         ),
         ("POST", "/v1/servers/drain", &weight, 400),
-        ("POST", "/v1/servers/drain", nobody, 404),
+        ("POST", "/v1/servers/drain", unknown, 404),
         ("GET", "/v1/servers", "", 200),
         ("POST", "/v1/servers/disable", &all, 200),
         ("POST", "/v1/servers/disable", "{}", 400),
-        ("POST", "/v1/servers/disable", nobody, 404),
+        ("POST", "/v1/servers/disable", unknown, 404),
         ("GET", "/v1/servers", "", 200),
         ("POST", "/v1/servers/weight", &weight, 200),
         ("POST", "/v1/servers/weight", r#"{"weight":-1}"#, 400),
-        ("POST", "/v1/servers/weight", nobody, 404),
+        ("POST", "/v1/servers/weight", unknown, 404),
         ("GET", "/v1/servers", "", 200),
         ("POST", "/v1/servers/enable", &all, 200),
         ("POST", "/v1/servers/enable", "[", 400),
-        ("POST", "/v1/servers/enable", nobody, 404),
+        ("POST", "/v1/servers/enable", unknown, 404),
         ("GET", "/v1/log", "", 200),
         ("PUT", "/v1/log", r#"{"detail":1}"#, 200),
         ("PUT", "/v1/log", r#"{"detail":9}"#, 400),
@@ -180,39 +182,39 @@ fn described(stage: &mut Stage) {
         ("DELETE", "/v1/status", "", 405),
         ("GET", "/v1/status?pretty", "", 400),
     ] {
-        let (status, told) = ask(stage, method, target, body);
-        assert_eq!(status, expected, "{method} {target} {body}: {told}");
-        description.check(method, target, status, &told);
+        let (status, output) = call_api(stage, method, target, body);
+        assert_eq!(status, expected, "{method} {target} {body}: {output}");
+        description.check(method, target, status, &output);
     }
     // The kernel may lack IPVS.
     for (method, target, without) in [("POST", "/v1/ipvs/retry", 409), ("GET", "/v1/health", 503)] {
-        let (status, told) = ask(stage, method, target, "");
-        assert!([200, without].contains(&status), "{target}: {told}");
-        description.check(method, target, status, &told);
+        let (status, output) = call_api(stage, method, target, "");
+        assert!([200, without].contains(&status), "{target}: {output}");
+        description.check(method, target, status, &output);
     }
     stage.write(CONFIG_PATH, &CONFIG.replace("priority 200", "prioritty 200"));
-    let (status, told) = ask(stage, "POST", "/v1/reload", "");
-    assert!(status == 422 && told.contains("prioritty"), "{told}");
-    description.check("POST", "/v1/reload", status, &told);
-    assert_eq!(ask(stage, "GET", "/v2/status", "").0, 404);
+    let (status, output) = call_api(stage, "POST", "/v1/reload", "");
+    assert!(status == 422 && output.contains("prioritty"), "{output}");
+    description.check("POST", "/v1/reload", status, &output);
+    assert_eq!(call_api(stage, "GET", "/v2/status", "").0, 404);
     stage.write(CONFIG_PATH, "vrrp_instance A {\n interface\n}\n");
-    let (status, told) = ask(stage, "POST", "/v1/upgrade", "");
-    assert_eq!(status, 422, "{told}");
-    description.check("POST", "/v1/upgrade", status, &told);
+    let (status, output) = call_api(stage, "POST", "/v1/upgrade", "");
+    assert_eq!(status, 422, "{output}");
+    description.check("POST", "/v1/upgrade", status, &output);
     stage.write(CONFIG_PATH, &format!("{CONFIG}{SERVERS}"));
-    let (status, told) = ask(stage, "POST", "/v1/upgrade", "");
-    assert_eq!(status, 200, "{told}");
-    description.check("POST", "/v1/upgrade", status, &told);
+    let (status, output) = call_api(stage, "POST", "/v1/upgrade", "");
+    assert_eq!(status, 200, "{output}");
+    description.check("POST", "/v1/upgrade", status, &output);
     let unseen = description.unseen();
     // These responses need another node, another kernel, or a role that is restarting.
-    let elsewhere = |place: &&String| {
-        !place.ends_with(" 409")
-            && !place.ends_with(" 502")
-            && !place.contains("/ipvs/")
-            && !place.contains("/v1/events 200")
-            && !place.contains("/v1/requests 200")
+    let is_testable = |name: &&String| {
+        !name.ends_with(" 409")
+            && !name.ends_with(" 502")
+            && !name.contains("/ipvs/")
+            && !name.contains("/v1/events 200")
+            && !name.contains("/v1/requests 200")
     };
-    assert_eq!(unseen.iter().filter(elsewhere).collect::<Vec<_>>(), Vec::<&String>::new());
+    assert_eq!(unseen.iter().filter(is_testable).collect::<Vec<_>>(), Vec::<&String>::new());
 }
 
 /// The next event of a stream: its id and its data.
@@ -255,8 +257,8 @@ fn events(stage: &mut Stage) {
     let role = stage.wait_role(None);
     send(role, Signal::SIGSTOP);
     let mut last = second["seq"].as_u64().expect("a number");
-    let noted = stage.reload(&CONFIG.replace(" 51", " 999"));
-    stage.wait_line_since("Reload refused", noted);
+    let since = stage.reload(&CONFIG.replace(" 51", " 999"));
+    stage.wait_line_since("Reload refused", since);
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     loop {
@@ -280,42 +282,42 @@ fn start_with_tokens(stage: &mut Stage) {
 
 fn rights(stage: &mut Stage) {
     start_with_tokens(stage);
-    let ask = |address: &'static str, method: &str, target: &str, fields: &str| {
+    let status_of = |address: &'static str, method: &str, target: &str, fields: &str| {
         let stream = stage.lab.node(1).run(move || TcpStream::connect((address, 9112)));
         let text = format!("{method} {target} HTTP/1.1\r\nConnection: close\r\n{fields}\r\n");
         exchange(stream.expect("a port"), &text).0
     };
-    let (here, far) = ("127.0.0.1", "198.51.100.1");
+    let (loopback, external) = ("127.0.0.1", "198.51.100.1");
     let read = format!("Authorization: Bearer {READ_TOKEN}\r\n");
     let all = format!("Authorization: Bearer {TOKEN}\r\n");
     let host = "Host: 127.0.0.1:9112\r\n";
     let foreign = format!("{all}{host}Origin: http://evil.example\r\n");
     let reclaim = "/v1/instances/A/reclaim";
     for (address, method, target, fields, expected) in [
-        (here, "GET", "/v1/status", host, 200),
-        (here, "GET", "/metrics", host, 200),
-        (here, "GET", "/v1/status", "Host: rebound.example\r\n", 403),
-        (here, "GET", "/v1/requests", host, 401),
-        (here, "GET", "/v1/requests", &all, 404),
-        (here, "GET", "/v1/configuration", host, 403),
-        (far, "GET", "/v1/configuration", &read, 403),
-        (far, "GET", "/v1/configuration", &all, 403),
-        (here, "POST", reclaim, host, 401),
-        (here, "POST", reclaim, &read, 403),
-        (here, "POST", reclaim, &all, 200),
-        (here, "POST", reclaim, &foreign, 403),
-        (far, "GET", "/v1/health", "", 200),
-        (far, "GET", "/v1/status", "", 401),
-        (far, "GET", "/v1/status", &read, 200),
-        (far, "GET", "/v1/requests", &read, 403),
-        (far, "GET", "/v1/requests/recent", "", 401),
-        (far, "GET", "/v1/requests/recent", &read, 200),
-        (far, "GET", "/v1/requests/recent?path=/a", &read, 403),
-        (far, "GET", "/v1/requests/recent?path=/a", &all, 200),
-        (far, "POST", reclaim, &read, 403),
-        (far, "POST", reclaim, &all, 200),
+        (loopback, "GET", "/v1/status", host, 200),
+        (loopback, "GET", "/metrics", host, 200),
+        (loopback, "GET", "/v1/status", "Host: rebound.example\r\n", 403),
+        (loopback, "GET", "/v1/requests", host, 401),
+        (loopback, "GET", "/v1/requests", &all, 404),
+        (loopback, "GET", "/v1/configuration", host, 403),
+        (external, "GET", "/v1/configuration", &read, 403),
+        (external, "GET", "/v1/configuration", &all, 403),
+        (loopback, "POST", reclaim, host, 401),
+        (loopback, "POST", reclaim, &read, 403),
+        (loopback, "POST", reclaim, &all, 200),
+        (loopback, "POST", reclaim, &foreign, 403),
+        (external, "GET", "/v1/health", "", 200),
+        (external, "GET", "/v1/status", "", 401),
+        (external, "GET", "/v1/status", &read, 200),
+        (external, "GET", "/v1/requests", &read, 403),
+        (external, "GET", "/v1/requests/recent", "", 401),
+        (external, "GET", "/v1/requests/recent", &read, 200),
+        (external, "GET", "/v1/requests/recent?path=/a", &read, 403),
+        (external, "GET", "/v1/requests/recent?path=/a", &all, 200),
+        (external, "POST", reclaim, &read, 403),
+        (external, "POST", reclaim, &all, 200),
     ] {
-        let status = ask(address, method, target, fields);
+        let status = status_of(address, method, target, fields);
         assert_eq!(status, expected, "{address} {method} {target} {fields}");
     }
 }
@@ -326,21 +328,22 @@ fn withdrawn_token(stage: &mut Stage) {
     let [mut kept, withdrawn] = [READ_TOKEN, TOKEN].map(|token| {
         let stream = stage.lab.node(1).run(|| TcpStream::connect(("198.51.100.1", 9112)));
         let mut stream = stream.expect("a port");
-        stream.set_read_timeout(Some(LIMIT)).expect("a time-out");
+        stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
         let head = format!("GET /v1/events HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n");
         stream.write_all(head.as_bytes()).expect("a request");
         let mut lines = BufReader::new(stream).lines();
-        assert_eq!(lines.next().expect("an answer").expect("in time"), "HTTP/1.1 200 OK");
+        assert_eq!(lines.next().expect("a response").expect("in time"), "HTTP/1.1 200 OK");
         lines
     });
-    std::fs::write(stage.lab.node(1).outside("/run/token"), "1".repeat(32)).expect("a new token");
-    assert_eq!(ask(stage, "POST", "/v1/reload", "").0, 200);
+    std::fs::write(stage.lab.node(1).outer_path("/run/token"), "1".repeat(32))
+        .expect("a new token");
+    assert_eq!(call_api(stage, "POST", "/v1/reload", "").0, 200);
     let deadline = Instant::now() + LIMIT;
     for line in withdrawn {
-        assert!(line.is_ok() && Instant::now() < deadline, "the stream goes on");
+        assert!(line.is_ok() && Instant::now() < deadline, "the stream is still open");
     }
-    let noted = stage.reload(&CONFIG.replace(" 51", " 999"));
-    stage.wait_line_since("Reload refused", noted);
+    let since = stage.reload(&CONFIG.replace(" 51", " 999"));
+    stage.wait_line_since("Reload refused", since);
     while next_event(&mut kept).1["kind"] != "reload-refused" {}
 }
 
@@ -359,25 +362,28 @@ fn deleted_token(stage: &mut Stage) {
         })
     };
     let mut stream = connect(stage);
-    stream.set_read_timeout(Some(LIMIT)).expect("a time-out");
+    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let head = format!("GET /v1/events HTTP/1.1\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
     stream.write_all(head.as_bytes()).expect("a request");
     let mut lines = BufReader::new(stream).lines();
     assert_eq!(lines.next().expect("a response").expect("in time"), "HTTP/1.1 200 OK");
 
-    std::fs::remove_file(stage.lab.node(1).outside("/run/token")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/token")).expect("the token's file");
     assert_eq!(statuses(stage), [200, 200, 401]);
-    let (status, body) = ask(stage, "POST", "/v1/reload", "");
+    let (status, body) = call_api(stage, "POST", "/v1/reload", "");
     assert!(status == 200 && body.contains("the token is revoked"), "{body}");
     assert_eq!(statuses(stage), [200, 401, 401]);
     let deadline = Instant::now() + LIMIT;
-    assert!(lines.all(|line| line.is_ok() && Instant::now() < deadline), "the stream goes on");
+    assert!(
+        lines.all(|line| line.is_ok() && Instant::now() < deadline),
+        "the stream is still open"
+    );
 
-    let read_token = stage.lab.node(1).outside("/run/read.token");
+    let read_token = stage.lab.node(1).outer_path("/run/read.token");
     stage.write(crate::stage::CONFIG_PATH, &CONFIG.replace(" 51", " 999"));
     for (content, expected) in [("", 401), (READ_TOKEN, 200)] {
         std::fs::write(&read_token, content).expect("the token's file");
-        let (status, body) = ask(stage, "POST", "/v1/reload", "");
+        let (status, body) = call_api(stage, "POST", "/v1/reload", "");
         assert_ne!(status, 200, "{body}");
         assert_eq!(statuses(stage), [expected, 401, 401]);
     }
@@ -386,7 +392,7 @@ fn deleted_token(stage: &mut Stage) {
 
 fn group(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_group nogroup\n}}\n{CONFIG}"));
-    assert_eq!(ask(stage, "GET", "/v1/status", "").0, 200);
+    assert_eq!(call_api(stage, "GET", "/v1/status", "").0, 200);
     for (option, is_refused) in [
         ("--values", true),
         ("--path=/caf%C3%A9", false),
@@ -397,18 +403,18 @@ fn group(stage: &mut Stage) {
         let line = format!(
             "setpriv --reuid=4242 --regid=nogroup --clear-groups /run/lab/standfast tail '{option}' 2>&1; :"
         );
-        let said = stage.shell(&line);
+        let output = stage.shell(&line);
         let expected = if is_refused { "can reveal secrets" } else { "no proxy" };
-        assert!(said.contains(expected), "{option}: {said}");
+        assert!(output.contains(expected), "{option}: {output}");
     }
 }
 
-fn wider(stage: &mut Stage) {
+fn wildcard_address(stage: &mut Stage) {
     let text = |ip| format!("global_defs {{\n api_listen {ip} 9112\n}}\n{CONFIG}");
     stage.start(&text("127.0.0.1"));
     for ip in ["0.0.0.0", "127.0.0.1", "::"] {
         stage.write(CONFIG_PATH, &text(ip));
-        assert_eq!(ask(stage, "POST", "/v1/reload", "").0, 200);
+        assert_eq!(call_api(stage, "POST", "/v1/reload", "").0, 200);
         let stream = stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
         assert_eq!(exchange(stream.expect(ip), &request("GET", "/metrics", "")).0, 200);
     }
@@ -416,23 +422,23 @@ fn wider(stage: &mut Stage) {
 
 fn hung(stage: &mut Stage) {
     stage.start(&format!("{CONFIG}{SERVERS}"));
-    let answers = || ask(stage, "GET", "/v1/servers", "").0 == 200;
-    until("the balancer responds", answers);
+    let responds = || call_api(stage, "GET", "/v1/servers", "").0 == 200;
+    until("the balancer responds", responds);
     let balancer = stage.wait_pid("/run/checkers.pid");
     send(balancer, Signal::SIGSTOP);
-    let began = Instant::now();
-    let (status, told) = ask(stage, "GET", "/v1/health?instance=A", "");
+    let started = Instant::now();
+    let (status, output) = call_api(stage, "GET", "/v1/health?instance=A", "");
     send(balancer, Signal::SIGCONT);
-    assert_eq!(status, 200, "{told}");
+    assert_eq!(status, 200, "{output}");
     // Cloud load balancers wait this long.
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
 }
 
 fn hung_journal(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.wait_line("Entering MASTER STATE");
-    let hangs = || stage.lab.node(1).command("mkfifo /run/lib/failover.journal.1").ok();
-    until("the journal is replaced by a FIFO", hangs);
+    let make_fifo = || stage.lab.node(1).command("mkfifo /run/lib/failover.journal.1").ok();
+    until("the journal is replaced by a FIFO", make_fifo);
     // Each request times out after ten seconds.
     let is_refused = || {
         let mut clients: Vec<_> = (0..60).map(|_| connect(stage)).collect();
@@ -441,29 +447,29 @@ fn hung_journal(stage: &mut Stage) {
         }
         clients.into_iter().any(|client| exchange(client, "").1.contains("cannot be read"))
     };
-    assert!((0..3).any(|_| is_refused()), "each question leaves a process");
+    assert!((0..3).any(|_| is_refused()), "each request leaves a process behind");
 }
 
-fn given_up(stage: &mut Stage) {
+fn abandoned_command(stage: &mut Stage) {
     stage.start(&format!("{CONFIG}{SERVERS}"));
-    let answers = || ask(stage, "GET", "/v1/servers", "").0 == 200;
-    until("the balancer responds", answers);
+    let responds = || call_api(stage, "GET", "/v1/servers", "").0 == 200;
+    until("the balancer responds", responds);
     let outcomes = |count| {
-        let told = || stage.lines("command: ") + stage.lines("command not executed");
-        until("the outcome is logged", || told() == count);
-        assert_eq!(stage.lines("command: "), 0, "it was carried out");
+        let logged = || stage.lines("command: ") + stage.lines("command not executed");
+        until("the outcome is logged", || logged() == count);
+        assert_eq!(stage.lines("command: "), 0, "the command was executed");
     };
     let balancer = stage.wait_pid("/run/checkers.pid");
     send(balancer, Signal::SIGSTOP);
-    let (status, told) = ask(stage, "POST", "/v1/ipvs/retry", "");
+    let (status, output) = call_api(stage, "POST", "/v1/ipvs/retry", "");
     send(balancer, Signal::SIGCONT);
-    assert_eq!(status, 503, "{told}");
+    assert_eq!(status, 503, "{output}");
     outcomes(1);
 
     let console = console(stage);
     send(console, Signal::SIGSTOP);
-    let order = request("POST", "/v1/instances/A/handover", "");
-    connect(stage).write_all(order.as_bytes()).expect("room for it");
+    let command = request("POST", "/v1/instances/A/handover", "");
+    connect(stage).write_all(command.as_bytes()).expect("a request");
     send(console, Signal::SIGCONT);
     outcomes(2);
 }
@@ -477,7 +483,7 @@ fn console(stage: &Stage) -> i32 {
 }
 
 /// Asserts that no client has blocked the adverts since `since`.
-fn adverts_go_on(stage: &Stage, since: Duration) {
+fn assert_adverts_continue(stage: &Stage, since: Duration) {
     stage.wait_advert();
     let times: Vec<_> = stage.lab.adverts(1, since).into_iter().map(|(at, _)| at).collect();
     let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
@@ -497,10 +503,10 @@ fn hostile(stage: &mut Stage) {
     }
     for _ in 0..10 {
         let health = request("GET", "/v1/health", "");
-        let (status, told) = exchange(remote().expect("a connection"), &health);
-        assert_eq!(status, 200, "who stalls keeps others out: {told}");
+        let (status, output) = exchange(remote().expect("a connection"), &health);
+        assert_eq!(status, 200, "stalled clients block others: {output}");
     }
-    assert_eq!(value(stage, "/v1/health")["healthy"], true, "root is kept out");
+    assert_eq!(value(stage, "/v1/health")["healthy"], true, "root is blocked");
     for (text, expected) in [
         ("nonsense\r\n\r\n".to_owned(), 400),
         ("GET / HTTP/1.1\r\nContent-Length: x\r\n\r\n".to_owned(), 400),
@@ -508,10 +514,10 @@ fn hostile(stage: &mut Stage) {
         (request("POST", "/v1/reload", &"x".repeat(20_000)), 413),
         ("GET /v1/status HTTP/1.1\r\n".to_owned(), 408),
     ] {
-        let (status, told) = exchange(connect(stage), &text);
-        assert_eq!(status, expected, "{told}");
-        let told: Value = serde_json::from_str(&told).expect("JSON");
-        assert!(told["error"].is_string(), "{told}");
+        let (status, output) = exchange(connect(stage), &text);
+        assert_eq!(status, expected, "{output}");
+        let output: Value = serde_json::from_str(&output).expect("JSON");
+        assert!(output["error"].is_string(), "{output}");
     }
     // Some clients send a request and disconnect.
     for _ in 0..200 {
@@ -520,12 +526,12 @@ fn hostile(stage: &mut Stage) {
         let _ = stream.shutdown(Shutdown::Both);
     }
     drop(stalled);
-    let healthy = || ask(stage, "GET", "/v1/health", "").0 == 200;
+    let healthy = || call_api(stage, "GET", "/v1/health", "").0 == 200;
     until("the slots of stalled clients are free", healthy);
-    adverts_go_on(stage, since);
+    assert_adverts_continue(stage, since);
 }
 
-fn deaf(stage: &mut Stage) {
+fn never_reading(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
     // Small buffers, so that a few responses fill a connection.
     for buffer in ["tcp_rmem", "tcp_wmem"] {
@@ -534,35 +540,35 @@ fn deaf(stage: &mut Stage) {
     }
     let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
     let many = "GET /page/page.js HTTP/1.1\r\nHost: x\r\n\r\n".repeat(40);
-    let ask = |_| {
+    let open = |_| {
         let mut stream = remote().expect("a connection");
         stream.write_all(many.as_bytes()).expect("requests");
-        stream.read_exact(&mut [0]).expect("the beginning of an answer");
+        stream.read_exact(&mut [0]).expect("the start of a response");
         stream
     };
     // Occupy all connection slots of one address.
-    let _deaf: Vec<_> = (0..32).map(ask).collect();
+    let _clients: Vec<_> = (0..32).map(open).collect();
     let health = request("GET", "/v1/health?instance=A", "");
-    let (status, told) = exchange(remote().expect("a connection"), &health);
-    assert_eq!(status, 200, "{told}");
+    let (status, output) = exchange(remote().expect("a connection"), &health);
+    assert_eq!(status, 200, "{output}");
 }
 
-fn ahead(stage: &mut Stage) {
+fn pipelining(stage: &mut Stage) {
     stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
     let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
     // These requests queue for the node's state, so each client always has one in progress.
     let many = "GET /v1/health HTTP/1.1\r\nHost: x\r\n\r\n".repeat(400);
     // Occupy all connection slots of one address.
-    let mut greedy: Vec<_> = (0..32).map(|_| remote().expect("a connection")).collect();
-    for stream in &mut greedy {
+    let mut clients: Vec<_> = (0..32).map(|_| remote().expect("a connection")).collect();
+    for stream in &mut clients {
         stream.write_all(many.as_bytes()).expect("requests");
     }
-    for stream in &mut greedy {
-        stream.read_exact(&mut [0]).expect("the beginning of an answer");
+    for stream in &mut clients {
+        stream.read_exact(&mut [0]).expect("the start of a response");
     }
     let health = request("GET", "/v1/health?instance=A", "");
-    let (status, told) = exchange(remote().expect("a connection"), &health);
-    assert_eq!(status, 200, "{told}");
+    let (status, output) = exchange(remote().expect("a connection"), &health);
+    assert_eq!(status, 200, "{output}");
 }
 
 fn crowd(stage: &mut Stage) {
@@ -576,17 +582,17 @@ fn crowd(stage: &mut Stage) {
     let _crowd = ["127.0.0.1", "::1"].map(|ip| (0..32).map(|_| from(ip)).collect::<Vec<_>>());
     let health = request("GET", "/v1/health?instance=A", "");
     for stream in [from("::1"), check] {
-        let (status, told) = exchange(stream, &health);
-        assert_eq!(status, 200, "{told}");
+        let (status, output) = exchange(stream, &health);
+        assert_eq!(status, 200, "{output}");
     }
 }
 
 fn late_socket(stage: &mut Stage) {
-    let obstacle = stage.lab.node(1).outside(SOCKET);
+    let obstacle = stage.lab.node(1).outer_path(SOCKET);
     std::fs::create_dir_all(&obstacle).expect("a directory");
     stage.start(CONFIG);
     stage.wait_line("is not a socket");
-    std::fs::remove_dir(&obstacle).expect("it is empty");
+    std::fs::remove_dir(&obstacle).expect("an empty directory");
     until("a socket", || UnixStream::connect(&obstacle).ok());
 
     let first = console(stage);
@@ -600,11 +606,12 @@ fn late_socket(stage: &mut Stage) {
 fn on_demand(stage: &mut Stage) {
     stage.start(CONFIG);
     let console = || console(stage);
-    assert_eq!(stage.lines("Starting API child process"), 0, "nobody has asked");
+    assert_eq!(stage.lines("Starting API child process"), 0, "no client has connected yet");
     let first = console();
-    let capabilities = std::fs::read_to_string(format!("/proc/{first}/status")).expect("it runs");
+    let capabilities =
+        std::fs::read_to_string(format!("/proc/{first}/status")).expect("a running process");
     assert!(capabilities.contains("CapPrm:\t0000000000000000"), "{capabilities}");
-    assert!(!capabilities.contains("Uid:\t65534"), "any process of nobody can stop it");
+    assert!(!capabilities.contains("Uid:\t65534"), "any process of the user nobody could stop it");
     // After a crash, the next client is served as usual.
     send(first, Signal::SIGKILL);
     let second = console();
@@ -618,22 +625,22 @@ fn on_demand(stage: &mut Stage) {
 }
 
 /// Starts a proxy with the file `/run/NAME.cfg` and a section of this name, and waits until it responds.
-fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
+fn start_proxy(stage: &Stage, name: &str, port: u16) -> ChildGuard {
     start_proxy_with(stage, name, port, "")
 }
 
 /// As [`start_proxy`], with more lines in the section.
-pub(crate) fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str) -> Reaped {
+pub(crate) fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str) -> ChildGuard {
     let path = format!("/run/{name}.cfg");
     stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n{lines}"));
     spawn_proxy(stage, name, &["-f", &path])
 }
 
 /// Starts a proxy, and waits until the API knows its section of this name.
-fn spawn_proxy(stage: &Stage, name: &str, args: &[&str]) -> Reaped {
-    let proxy = Reaped(stage.spawn("haproxy", args, &[]));
+fn spawn_proxy(stage: &Stage, name: &str, args: &[&str]) -> ChildGuard {
+    let proxy = ChildGuard(stage.spawn("haproxy", args, &[]));
     let target = format!("/v1/explain?name={name}");
-    let is_known = || ask(stage, "GET", &target, "").0 == 200;
+    let is_known = || call_api(stage, "GET", &target, "").0 == 200;
     until(&format!("the API knows {name}"), is_known);
     proxy
 }
@@ -654,13 +661,16 @@ fn planned_lines(stage: &mut Stage) {
         ("bind :80\n", "bind :80 accept-proxy\n", "`bind :80` → `bind :80 accept-proxy`"),
     ] {
         stage.write("/run/web.cfg", &before.replace(from, to));
-        let (_, told) = on_terminal(stage, "plan /run/web.cfg");
-        assert!(told.starts_with("~ listen web: ") && told.contains(expected), "{to}: {told}");
+        let (_, output) = on_terminal(stage, "plan /run/web.cfg");
+        assert!(
+            output.starts_with("~ listen web: ") && output.contains(expected),
+            "{to}: {output}"
+        );
     }
     stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
-    let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
-    assert!(told.contains("nothing would change"), "{told}");
-    assert!(!told.contains("runtime change"), "{told}");
+    let output = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+    assert!(output.contains("nothing would change"), "{output}");
+    assert!(!output.contains("runtime change"), "{output}");
 }
 
 fn planned_conditions(stage: &mut Stage) {
@@ -692,8 +702,8 @@ fn planned_conditions(stage: &mut Stage) {
         ),
     ] {
         stage.write("/run/web.cfg", &before.replace(from, to));
-        let (_, told) = on_terminal(stage, "plan /run/web.cfg");
-        assert!(told.contains(expected), "{to}: {told}");
+        let (_, output) = on_terminal(stage, "plan /run/web.cfg");
+        assert!(output.contains(expected), "{to}: {output}");
     }
 }
 
@@ -708,8 +718,8 @@ fn planned_same(stage: &mut Stage) {
     {
         stage.write("/run/web.cfg", &lines.replace(":81", address));
         let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
-        let told = text(&output.stdout) + &text(&output.stderr);
-        assert!(told.contains(expected), "{told}");
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(printed.contains(expected), "{printed}");
     }
 }
 
@@ -727,7 +737,8 @@ fn planned_files(stage: &mut Stage) {
     let lines = "global\n nbthread 1\n chroot /run/jail\nlisten web\n mode http\n bind :443 ssl crt /run/certs
  maxconn \"$LIMIT\"\n http-request set-header a %[path,map(/run/hosts.map)]\n";
     stage.write("/run/web.cfg", lines);
-    let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/web.cfg"], &[("LIMIT", "7")]));
+    let proxy =
+        ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/web.cfg"], &[("LIMIT", "7")]));
     let plan = || on_terminal(stage, "plan /run/web.cfg");
     let is_clean = || {
         let plan = plan();
@@ -743,16 +754,16 @@ fn planned_files(stage: &mut Stage) {
     stage.write("/run/certs/b.pem", EXPIRED);
     stage.write("/run/hosts.map", "a two\nb one\n");
     stage.write("/run/web.cfg", &lines.replace("$LIMIT", "${LIMIT}0"));
-    let (code, told) = plan();
+    let (code, output) = plan();
     for expected in [
         "certificate /run/certs/a.pem: replaced for ",
         "+ certificate /run/certs/b.pem: new: ",
         "~ map /run/hosts.map: 1 entry added (b one); 1 entry changed (a one → two)\n",
         "~ listen web: maxconn 7 → 70\n",
     ] {
-        assert!(code == Some(2) && told.contains(expected), "{expected}: {told}");
+        assert!(code == Some(2) && output.contains(expected), "{expected}: {output}");
     }
-    assert_eq!(told.lines().count(), 5, "{told}");
+    assert_eq!(output.lines().count(), 5, "{output}");
     send(proxy.0.id().cast_signed(), Signal::SIGUSR2);
     until("the plan is empty", is_clean);
 }
@@ -761,10 +772,13 @@ fn two_proxies(stage: &mut Stage) {
     stage.start(CONFIG);
     let _both = [start_proxy(stage, "web", 80), start_proxy(stage, "db", 3306)];
     for file in ["/run/web.cfg", "/run/db.cfg", "web.cfg", "db.cfg"] {
-        let told = text(&stage.run("standfast", &["plan", file]).stdout);
-        assert!(told.starts_with("nothing would change"), "{file}: {told}");
+        let output = text(&stage.run("standfast", &["plan", file]).stdout);
+        assert!(output.starts_with("nothing would change"), "{file}: {output}");
     }
     stage.write("/run/web.cfg", "global\n nbthread 1\n chroot /run/none\nlisten web\n bind :80\n");
-    let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
-    assert!(told.starts_with("! global: chroot /run/none: the directory does not exist"), "{told}");
+    let output = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+    assert!(
+        output.starts_with("! global: chroot /run/none: the directory does not exist"),
+        "{output}"
+    );
 }

@@ -10,24 +10,24 @@ use serde_json::Value;
 
 use crate::Test;
 use crate::stage::{
-    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, until, until_has, wait_gone,
+    CONFIG, CONFIG_PATH, ChildGuard, LIMIT, Stage, deny, send, text, until, until_has, wait_gone,
 };
 
 pub(crate) const TESTS: &[Test] = &[
     ("two_roles_start_and_stop", two_roles),
-    ("virtual_ips_go_before_the_services_behind_them", order_of_the_end),
-    ("the_reader_of_their_fifo_holds_up_no_stop", one_reader),
-    ("a_balancer_that_dies_touches_nothing_else", killed),
-    ("a_balancer_that_dies_again_and_again_is_tried_again", often),
-    ("a_balancer_that_lacks_a_descriptor_is_soon_tried_again", short),
-    ("the_thread_for_clients_is_tried_again", few_threads),
+    ("stop_removes_virtual_ips_before_services", stop_order),
+    ("shared_fifo_reader_does_not_block_a_stop", one_reader),
+    ("balancer_crash_does_not_affect_failover", killed),
+    ("crashing_balancer_is_restarted_with_backoff", repeated_crashes),
+    ("a_balancer_that_lacks_a_descriptor_is_restarted_soon", descriptor_shortage),
+    ("control_thread_is_retried", few_threads),
     ("a_failover_role_that_dies_leaves_the_balancer_alone", other_killed),
-    ("without_respawn_the_other_role_goes_on", no_respawn),
-    ("a_balancer_that_hangs_is_killed_and_cleaned_up_behind", hanging),
-    ("a_supervisor_that_dies_takes_both_along", supervisor),
-    ("a_balancer_that_waits_holds_no_address_up", waiting),
-    ("without_ipvs_the_remedy_is_told", without_ipvs),
-    ("only_one_of_them_by_option", only),
+    ("without_respawn_the_other_role_continues", no_respawn),
+    ("a_balancer_that_hangs_is_killed_and_cleaned_up", hanging),
+    ("supervisor_death_stops_both_roles", supervisor),
+    ("waiting_balancer_does_not_delay_the_address", waiting),
+    ("without_ipvs_the_remedy_is_reported", without_ipvs),
+    ("options_select_one_role", single_role),
     ("only_virtual_servers_need_no_failover_role", alone),
     ("a_virtual_server_without_servers_has_its_pid_file", without_servers),
     ("a_reload_starts_and_stops_the_balancer", reload),
@@ -35,14 +35,14 @@ pub(crate) const TESTS: &[Test] = &[
     ("both_refuse_a_bad_reload", bad_reload),
     ("files_are_beside_their_pid_files", files),
     ("processes_have_their_names", names),
-    ("a_reload_sets_priorities_and_takes_them_back", priorities),
-    ("orders_are_taken_and_survive", orders),
-    ("a_reload_tells_which_orders_it_ends", dropped_orders),
+    ("a_reload_sets_and_resets_priorities", priorities),
+    ("overrides_apply_and_survive_a_crash", overrides),
+    ("reload_reports_the_overrides_that_it_drops", dropped_overrides),
     ("a_drain_is_waited_for", drain),
-    ("orders_for_nobody_tell_what_there_is", wrong_orders),
-    ("status_explain_events_over_both", questions),
-    ("events_go_on_over_a_death", follow),
-    ("genhash_by_every_name", genhash),
+    ("commands_for_unknown_servers_list_the_known_ones", invalid_commands),
+    ("status_explain_and_events_cover_both_roles", queries),
+    ("event_stream_survives_a_role_crash", follow),
+    ("genhash_works_under_every_name", genhash),
 ];
 
 /// A virtual server whose real server refuses connections.
@@ -74,32 +74,32 @@ fn both() -> String {
 fn start_both(stage: &mut Stage) -> (i32, i32) {
     stage.start(&both());
     let failover = stage.wait_pid("/run/vrrp.pid");
-    (failover, wait_answer(stage, None))
+    (failover, wait_balancer(stage, None))
 }
 
 /// Waits until a balancer process other than `before` responds, and returns its pid.
-fn wait_answer(stage: &Stage, before: Option<i32>) -> i32 {
-    let answers = || {
+fn wait_balancer(stage: &Stage, before: Option<i32>) -> i32 {
+    let responds = || {
         let pid = stage.lab.read(1, PID_FILE).trim().parse().ok()?;
-        let snapshot = stage.try_ask(&["status"])?;
+        let snapshot = stage.try_query(&["status"])?;
         (Some(pid) != before && snapshot["balancing"]["node"]["pid"] == pid).then_some(pid)
     };
-    until("a balancer that answers", answers)
+    until("the balancer responds", responds)
 }
 
 /// Waits until `satisfies` accepts the state of a real server.
 fn wait_real(stage: &Stage, name: &str, satisfies: impl Fn(&Value) -> bool) -> Value {
     let real = || {
-        let all = stage.try_ask(&["server", "list"])?;
+        let all = stage.try_query(&["server", "list"])?;
         let all = all["virtual_servers"].as_array()?.iter();
         let mut all = all.flat_map(|v| v["real_servers"].as_array().cloned().unwrap_or_default());
         all.find(|r| r["name"] == name && satisfies(r))
     };
-    let list = || stage.try_ask(&["server", "list"]).unwrap_or_default();
+    let list = || stage.try_query(&["server", "list"]).unwrap_or_default();
     until(&format!("the expected state of {name}"), || real().ok_or_else(list))
 }
 
-const SICK: &str = "[198.51.100.2]:tcp:8080";
+const FAILING: &str = "[198.51.100.2]:tcp:8080";
 const UNCHECKED: &str = "[198.51.100.3]:tcp:8080";
 
 fn two_roles(stage: &mut Stage) {
@@ -111,7 +111,7 @@ fn two_roles(stage: &mut Stage) {
     let mut expected = vec![failover, balancer];
     expected.sort_unstable();
     assert_eq!(roles, expected);
-    wait_real(stage, SICK, |r| r["state"] == "DOWN");
+    wait_real(stage, FAILING, |r| r["state"] == "DOWN");
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
     for path in ["/run/vrrp.pid", PID_FILE, "/run/standfast/api.sock"] {
@@ -119,7 +119,7 @@ fn two_roles(stage: &mut Stage) {
     }
 }
 
-fn order_of_the_end(stage: &mut Stage) {
+fn stop_order(stage: &mut Stage) {
     start_both(stage);
     stage.wait_vip();
     assert_eq!(stage.stop(), 0);
@@ -152,9 +152,9 @@ fn killed(stage: &mut Stage) {
     let (failover, balancer) = start_both(stage);
     let since = stage.lab.now();
     send(balancer, Signal::SIGKILL);
-    let next = wait_answer(stage, Some(balancer));
+    let next = wait_balancer(stage, Some(balancer));
     stage.wait_line_since("the balancer role died", since);
-    let snapshot = stage.ask(&["status"]);
+    let snapshot = stage.query(&["status"]);
     assert_eq!(snapshot["balancing"]["node"]["restarts"], 1);
     assert_eq!(snapshot["balancing"]["node"]["pid"], next);
     assert_eq!(snapshot["node"]["restarts"], 0);
@@ -169,12 +169,12 @@ fn killed(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
 }
 
-fn often(stage: &mut Stage) {
+fn repeated_crashes(stage: &mut Stage) {
     let (failover, mut balancer) = start_both(stage);
     // The restart delays are zero, one second and two seconds.
     for _ in 0..3 {
         send(balancer, Signal::SIGKILL);
-        balancer = wait_answer(stage, Some(balancer));
+        balancer = wait_balancer(stage, Some(balancer));
     }
     stage.wait_line("restarting the balancer role in 2 s");
     assert_eq!(stage.wait_pid("/run/vrrp.pid"), failover);
@@ -190,7 +190,7 @@ fn other_killed(stage: &mut Stage) {
     let (failover, balancer) = start_both(stage);
     send(failover, Signal::SIGKILL);
     let snapshot = until("the failover role is restarted", || {
-        let snapshot = stage.try_ask(&["status"])?;
+        let snapshot = stage.try_query(&["status"])?;
         (snapshot["node"]["restarts"] == 1).then_some(snapshot)
     });
     assert_eq!(snapshot["balancing"]["node"]["pid"], balancer);
@@ -200,7 +200,7 @@ fn other_killed(stage: &mut Stage) {
 fn no_respawn(stage: &mut Stage) {
     stage.launch(&both(), &["-R"]);
     stage.wait_vip();
-    let balancer = wait_answer(stage, None);
+    let balancer = wait_balancer(stage, None);
     send(balancer, Signal::SIGKILL);
     stage.wait_line("not restarting it");
     stage.wait_advert();
@@ -208,13 +208,13 @@ fn no_respawn(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     // If the balancer was the only role, the daemon exits.
     stage.launch(SERVERS, &["-R"]);
-    send(wait_answer(stage, None), Signal::SIGKILL);
+    send(wait_balancer(stage, None), Signal::SIGKILL);
     assert_eq!(stage.exit_status(), 1);
 }
 
 fn hanging(stage: &mut Stage) {
     stage.start(&format!("child_wait_time 1\n{}", both()));
-    send(wait_answer(stage, None), Signal::SIGSTOP);
+    send(wait_balancer(stage, None), Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
     stage.wait_line("the balancer role did not stop in time; killing it");
     stage.wait_no_vip();
@@ -237,15 +237,15 @@ fn waiting(stage: &mut Stage) {
     // The balancer's pid file names a running process of another daemon.
     stage.write("/run/other.conf", "");
     let other = ["-n", "-G", "-f", "/run/other.conf", "-p", "/run/other.pid"];
-    let _other = Reaped(stage.spawn("keepalived", &other, &[]));
+    let _other = ChildGuard(stage.spawn("keepalived", &other, &[]));
     let pid = stage.wait_pid("/run/other.pid");
     stage.write(PID_FILE, &format!("{pid}\n"));
     stage.launch(&both(), &[]);
     stage.wait_vip();
     assert_eq!(stage.daemon().roles().len(), 1);
     // After a few seconds the balancer starts without its pid file.
-    let answers = || stage.try_ask(&["status"])?["balancing"]["node"]["pid"].as_u64();
-    let balancer = until("a balancer that answers", answers);
+    let responds = || stage.try_query(&["status"])?["balancing"]["node"]["pid"].as_u64();
+    let balancer = until("the balancer responds", responds);
     assert_ne!(balancer, u64::try_from(pid).expect("a process id"));
     assert_eq!(stage.wait_pid(PID_FILE), pid);
     assert_eq!(stage.stop(), 0);
@@ -253,26 +253,30 @@ fn waiting(stage: &mut Stage) {
 
 fn without_ipvs(stage: &mut Stage) {
     start_both(stage);
-    let looked = || {
-        let ipvs = stage.try_ask(&["status"])?["balancing"]["ipvs"].clone();
+    let probed = || {
+        let ipvs = stage.try_query(&["status"])?["balancing"]["ipvs"].clone();
         (ipvs["available"] == true || ipvs["problem"].is_string()).then_some(ipvs)
     };
-    let ipvs = until("it looks for IPVS", looked);
-    let there = std::path::Path::new("/proc/net/ip_vs").exists();
-    assert_eq!(ipvs["available"], there, "{ipvs}");
+    let ipvs = until("the balancer has probed IPVS", probed);
+    let has_ipvs = std::path::Path::new("/proc/net/ip_vs").exists();
+    assert_eq!(ipvs["available"], has_ipvs, "{ipvs}");
     let status = stage.run("standfast", &["status"]);
-    let told = text(&status.stdout);
-    assert_eq!(told.contains("load balancing is unavailable"), !there, "{told}");
-    assert_eq!(told.contains("remedy:") && told.contains("modprobe ip_vs"), !there, "{told}");
+    let output = text(&status.stdout);
+    assert_eq!(output.contains("load balancing is unavailable"), !has_ipvs, "{output}");
+    assert_eq!(
+        output.contains("remedy:") && output.contains("modprobe ip_vs"),
+        !has_ipvs,
+        "{output}"
+    );
     // The checks and VRRP run even without IPVS.
-    wait_real(stage, SICK, |r| r["state"] == "DOWN");
+    wait_real(stage, FAILING, |r| r["state"] == "DOWN");
     stage.wait_advert();
     let retried = stage.run("standfast", &["server", "retry"]);
-    assert_eq!(retried.status.success(), there, "{}", text(&retried.stderr));
+    assert_eq!(retried.status.success(), has_ipvs, "{}", text(&retried.stderr));
     assert_eq!(stage.stop(), 0);
 }
 
-fn only(stage: &mut Stage) {
+fn single_role(stage: &mut Stage) {
     stage.launch(&both(), &["-P"]);
     stage.wait_vip();
     stage.wait_line("Startup complete");
@@ -280,14 +284,14 @@ fn only(stage: &mut Stage) {
     assert_eq!(stage.daemon().roles().len(), 1);
     assert_eq!(stage.stop(), 0);
     stage.launch(&both(), &["-C"]);
-    wait_answer(stage, None);
+    wait_balancer(stage, None);
     assert!(!stage.exists("/run/vrrp.pid"));
     assert_eq!(stage.daemon().roles().len(), 1);
     assert!(!stage.lab.holds(1, crate::stage::VIP));
     assert_eq!(stage.stop(), 0);
     stage.launch(CONFIG, &["--all"]);
     stage.wait_vip();
-    wait_answer(stage, None);
+    wait_balancer(stage, None);
     assert_eq!(stage.stop(), 0);
 }
 
@@ -307,11 +311,14 @@ fn alone(stage: &mut Stage) {
     let balancer = stage.wait_pid(PID_FILE);
     assert!(!stage.exists("/run/vrrp.pid"));
     let status = stage.run("standfast", &["status"]);
-    let told = text(&status.stdout);
-    assert!(told.contains("[198.51.100.100]:tcp:80") && told.contains("(generation 1,"), "{told}");
-    assert!(!told.contains("vrrp_instance"), "{told}");
+    let printed = text(&status.stdout);
+    assert!(
+        printed.contains("[198.51.100.100]:tcp:80") && printed.contains("(generation 1,"),
+        "{printed}"
+    );
+    assert!(!printed.contains("vrrp_instance"), "{printed}");
     // The daemon keeps running with or without IPVS.
-    wait_real(stage, SICK, |r| r["state"] == "DOWN");
+    wait_real(stage, FAILING, |r| r["state"] == "DOWN");
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
     wait_gone(balancer);
@@ -322,12 +329,12 @@ fn reload(stage: &mut Stage) {
     stage.start(CONFIG);
     assert!(!stage.exists(PID_FILE));
     stage.reload(&both());
-    let balancer = wait_answer(stage, None);
+    let balancer = wait_balancer(stage, None);
     let role = stage.wait_pid("/run/vrrp.pid");
     // A balancer that is still needed is reconfigured, not restarted.
     let since = stage.reload(&both().replace("lb_algo rr", "lb_algo wrr"));
     stage.wait_line_since("Reload complete", since);
-    let list = || stage.try_ask(&["server", "list"]).unwrap_or_default();
+    let list = || stage.try_query(&["server", "list"]).unwrap_or_default();
     until("the scheduler is wrr", || {
         satisfies(list(), |all| all["virtual_servers"][0]["settings"]["scheduler"] == "wrr")
     });
@@ -337,8 +344,8 @@ fn reload(stage: &mut Stage) {
     wait_gone(balancer);
     until("the pid file is removed", || !stage.exists(PID_FILE));
     stage.reload(&both());
-    wait_answer(stage, Some(balancer));
-    let again = stage.ask(&["status"]);
+    wait_balancer(stage, Some(balancer));
+    let again = stage.query(&["status"]);
     assert_eq!(again["balancing"]["node"]["restarts"], 0);
     // Removing the failover role releases its addresses and leaves the balancer running.
     let balancer = stage.wait_pid(PID_FILE);
@@ -384,29 +391,29 @@ fn restart_without(stage: &Stage, call: &str, line: &str) {
     stage.wait_line(line);
 }
 
-fn short(stage: &mut Stage) {
+fn descriptor_shortage(stage: &mut Stage) {
     let (_, balancer) = start_both(stage);
     restart_without(stage, "signalfd4", "the balancer role cannot run on this machine");
     stage.wait_line("restarting the balancer role in 1 s");
-    wait_answer(stage, Some(balancer));
+    wait_balancer(stage, Some(balancer));
 }
 
 fn few_threads(stage: &mut Stage) {
     let (_, before) = start_both(stage);
     // The first two threads are for the journal and for scripts.
     restart_without(stage, "clone3:when=3+", "status and commands are unavailable");
-    wait_answer(stage, Some(before));
+    wait_balancer(stage, Some(before));
 }
 
 fn bad_reload(stage: &mut Stage) {
     let (failover, balancer) = start_both(stage);
     stage.reload(&both().replace(" 51", " 999"));
-    let told = || {
-        let all = stage.try_ask(&["status"])?;
+    let both_refused = || {
+        let all = stage.try_query(&["status"])?;
         let refused = [&all["node"], &all["balancing"]["node"]];
         refused.iter().all(|node| node["reload_refused"].is_string()).then_some(all)
     };
-    let all = until("both know", told);
+    let all = until("both roles report the refusal", both_refused);
     assert_eq!(
         (&all["node"]["pid"], &all["balancing"]["node"]["pid"]),
         (&Value::from(failover), &Value::from(balancer))
@@ -420,7 +427,7 @@ fn files(stage: &mut Stage) {
     stage.wait_vip();
     let pid = stage.wait_pid("/run/c.pid");
     // The API socket is next to the supervisor's pid file.
-    let snapshot = stage.ask(&["status", "--socket", "/run/a.sock"]);
+    let snapshot = stage.query(&["status", "--socket", "/run/a.sock"]);
     assert_eq!(snapshot["balancing"]["node"]["pid"], pid);
     assert!(snapshot["instances"].is_array());
     let reloaded = stage.run("standfast", &["reload", "--pid-file", "/run/a.pid"]);
@@ -437,10 +444,10 @@ fn names(stage: &mut Stage) {
     assert_eq!(name(balancer), "keepalived\n");
     assert_eq!(stage.stop(), 0);
     stage.start(&format!("global_defs {{\n process_names\n}}\n{}", both()));
-    assert_eq!(name(wait_answer(stage, None)), "keepalived_lvs\n");
+    assert_eq!(name(wait_balancer(stage, None)), "keepalived_lvs\n");
     assert_eq!(stage.stop(), 0);
     stage.start(&format!("global_defs {{\n checker_process_name doctor\n}}\n{}", both()));
-    assert_eq!(name(wait_answer(stage, None)), "doctor\n");
+    assert_eq!(name(wait_balancer(stage, None)), "doctor\n");
 }
 
 fn priorities(stage: &mut Stage) {
@@ -471,20 +478,20 @@ fn priorities(stage: &mut Stage) {
 }
 
 /// Runs a `standfast server` command that must succeed.
-fn ordered(stage: &Stage, words: &[&str]) {
+fn server_command(stage: &Stage, words: &[&str]) {
     let words: Vec<&str> = ["server"].into_iter().chain(words.iter().copied()).collect();
     let output = stage.run("standfast", &words);
     assert_eq!(output.status.code(), Some(0), "{words:?}: {}", text(&output.stderr));
     assert!(!output.stdout.is_empty(), "{words:?}");
 }
 
-fn orders(stage: &mut Stage) {
+fn overrides(stage: &mut Stage) {
     let (_, balancer) = start_both(stage);
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 7);
-    ordered(stage, &["weight", "198.51.100.100:80", "198.51.100.3:8080", "3"]);
+    server_command(stage, &["weight", "198.51.100.100:80", "198.51.100.3:8080", "3"]);
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 3);
     send(balancer, Signal::SIGKILL);
-    wait_answer(stage, Some(balancer));
+    wait_balancer(stage, Some(balancer));
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 3);
     let listed = stage.run("standfast", &["server", "list", "198.51.100.100"]);
     assert!(
@@ -492,27 +499,27 @@ fn orders(stage: &mut Stage) {
         "{}",
         text(&listed.stdout)
     );
-    ordered(stage, &["disable", "all", "198.51.100.3", "--force"]);
+    server_command(stage, &["disable", "all", "198.51.100.3", "--force"]);
     wait_real(stage, UNCHECKED, |r| r["order"]["order"] == "disable");
-    ordered(stage, &["enable", "all", "all"]);
+    server_command(stage, &["enable", "all", "all"]);
     wait_real(stage, UNCHECKED, |r| r["order"].is_null() && r["weight"]["effective"] == 7);
-    ordered(stage, &["weight", "tcp:198.51.100.100:80", "198.51.100.3", "0", "--force"]);
+    server_command(stage, &["weight", "tcp:198.51.100.100:80", "198.51.100.3", "0", "--force"]);
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 0);
-    ordered(stage, &["weight", "tcp:198.51.100.100:80", "198.51.100.3", "default"]);
+    server_command(stage, &["weight", "tcp:198.51.100.100:80", "198.51.100.3", "default"]);
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 7);
 }
 
-fn dropped_orders(stage: &mut Stage) {
+fn dropped_overrides(stage: &mut Stage) {
     start_both(stage);
-    ordered(stage, &["disable", "all", "198.51.100.3", "--force"]);
-    for (port, is_told) in [("3 8081", true), ("3 8082", false)] {
+    server_command(stage, &["disable", "all", "198.51.100.3", "--force"]);
+    for (port, is_reported) in [("3 8081", true), ("3 8082", false)] {
         stage.write(CONFIG_PATH, &both().replace("3 8080", port));
-        let told = text(&stage.run("standfast", &["reload"]).stdout);
+        let output = text(&stage.run("standfast", &["reload"]).stdout);
         assert!(
-            told.lines().last().is_some_and(|it| it.starts_with("reloaded (generation ")),
-            "{told}"
+            output.lines().last().is_some_and(|it| it.starts_with("reloaded (generation ")),
+            "{output}"
         );
-        assert_eq!(told.contains(&format!("! service {UNCHECKED} of")), is_told, "{told}");
+        assert_eq!(output.contains(&format!("! service {UNCHECKED} of")), is_reported, "{output}");
     }
 }
 
@@ -525,13 +532,13 @@ fn drain(stage: &mut Stage) {
     wait_real(stage, UNCHECKED, |r| r["order"]["finished"] == true);
 }
 
-fn wrong_orders(stage: &mut Stage) {
+fn invalid_commands(stage: &mut Stage) {
     let refused = |stage: &Stage, words: &[&str], status: i32, part: &str| {
         let words: Vec<&str> = ["server"].into_iter().chain(words.iter().copied()).collect();
         let output = stage.run("standfast", &words);
-        let told = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{words:?}: {told}");
-        assert!(told.contains(part), "{words:?}: {told}");
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{words:?}: {printed}");
+        assert!(printed.contains(part), "{words:?}: {printed}");
     };
     stage.start(CONFIG);
     refused(stage, &["list"], 1, "the configuration has no virtual_server");
@@ -547,24 +554,24 @@ fn wrong_orders(stage: &mut Stage) {
     refused(stage, &["melt"], 2, "melt");
 }
 
-fn questions(stage: &mut Stage) {
+fn queries(stage: &mut Stage) {
     start_both(stage);
     stage.wait_line("Entering MASTER STATE");
-    wait_real(stage, SICK, |r| r["state"] == "DOWN");
-    let told = text(&stage.run("standfast", &["status"]).stdout);
-    assert!(told.contains("MASTER") && told.contains("VIRTUAL SERVER"), "{told}");
-    let told = text(&stage.run("standfast", &["explain", "198.51.100.2:8080"]).stdout);
-    assert!(told.contains("DOWN") && told.contains("TCP_CHECK"), "{told}");
-    let value = stage.ask(&["explain", "198.51.100.2:8080"]);
-    assert_eq!(value["real_servers"][0]["name"], SICK);
-    assert_eq!(stage.ask(&["explain", "A"])["name"], "A");
-    let told = text(&stage.run("standfast", &["events"]).stdout);
-    let positions = [told.find("MASTER"), told.find("198.51.100.2")];
-    assert!(positions.iter().all(Option::is_some), "{told}");
-    let told = text(&stage.run("standfast", &["events", "198.51.100.2"]).stdout);
-    assert!(told.contains("198.51.100.2") && !told.contains("MASTER"), "{told}");
-    let told = text(&stage.run("standfast", &["events", "A", "--json"]).stdout);
-    assert!(told.lines().count() > 0);
+    wait_real(stage, FAILING, |r| r["state"] == "DOWN");
+    let printed = text(&stage.run("standfast", &["status"]).stdout);
+    assert!(printed.contains("MASTER") && printed.contains("VIRTUAL SERVER"), "{printed}");
+    let printed = text(&stage.run("standfast", &["explain", "198.51.100.2:8080"]).stdout);
+    assert!(printed.contains("DOWN") && printed.contains("TCP_CHECK"), "{printed}");
+    let value = stage.query(&["explain", "198.51.100.2:8080"]);
+    assert_eq!(value["real_servers"][0]["name"], FAILING);
+    assert_eq!(stage.query(&["explain", "A"])["name"], "A");
+    let printed = text(&stage.run("standfast", &["events"]).stdout);
+    let positions = [printed.find("MASTER"), printed.find("198.51.100.2")];
+    assert!(positions.iter().all(Option::is_some), "{printed}");
+    let printed = text(&stage.run("standfast", &["events", "198.51.100.2"]).stdout);
+    assert!(printed.contains("198.51.100.2") && !printed.contains("MASTER"), "{printed}");
+    let printed = text(&stage.run("standfast", &["events", "A", "--json"]).stdout);
+    assert!(printed.lines().count() > 0);
     let mut before = Value::Null;
     for line in text(&stage.run("standfast", &["events", "--json"]).stdout).lines() {
         let record: Value = serde_json::from_str(line).expect("JSON in each line");
@@ -575,15 +582,15 @@ fn questions(stage: &mut Stage) {
     for words in [["events", "B"], ["explain", "B"]] {
         let output = stage.run("standfast", &words);
         assert_eq!(output.status.code(), Some(1), "{words:?}");
-        let told = text(&output.stderr);
-        assert!(told.contains("A") && told.contains("[198.51.100.100]:tcp:80"), "{told}");
+        let printed = text(&output.stderr);
+        assert!(printed.contains("A") && printed.contains("[198.51.100.100]:tcp:80"), "{printed}");
     }
 }
 
 fn follow(stage: &mut Stage) {
     let (_, balancer) = start_both(stage);
-    wait_real(stage, SICK, |r| r["state"] == "DOWN");
-    let mut child = Reaped(stage.spawn("standfast", &["events", "-f", "--json"], &[]));
+    wait_real(stage, FAILING, |r| r["state"] == "DOWN");
+    let mut child = ChildGuard(stage.spawn("standfast", &["events", "-f", "--json"], &[]));
     let output = child.0.stdout.take().expect("its output");
     let lines = lab::journal::Journal::<String>::default();
     let seen = lines.clone();
@@ -599,9 +606,9 @@ fn follow(stage: &mut Stage) {
     };
     wait("MASTER");
     send(balancer, Signal::SIGKILL);
-    wait_answer(stage, Some(balancer));
+    wait_balancer(stage, Some(balancer));
     // Nothing is lost, although the stream was interrupted.
-    ordered(stage, &["disable", "all", "198.51.100.3"]);
+    server_command(stage, &["disable", "all", "198.51.100.3"]);
     let found = lines.wait(LIMIT, |all| {
         all.iter().any(|l| l.contains("198.51.100.3") && l.contains("isable")).then_some(())
     });
@@ -619,7 +626,7 @@ fn genhash(stage: &mut Stage) {
             assert!(request[..length].starts_with(b"GET /page HTTP/1.0\r\n"));
             stream
                 .write_all(b"HTTP/1.0 200 OK\r\nContent-Length: 6\r\n\r\nhello\n")
-                .expect("it listens");
+                .expect("a write");
         }
     });
     let options = ["-s", "127.0.0.1", "-p", &port, "-u", "/page"];
@@ -628,10 +635,10 @@ fn genhash(stage: &mut Stage) {
     {
         let words: Vec<&str> = first.into_iter().chain(options).collect();
         let output = stage.run(name, &words);
-        let told = text(&output.stdout);
+        let printed = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{name}: {}", text(&output.stderr));
         // md5sum of "hello\n"
-        assert!(told.contains("b1946ac92492d2347c6235b4d2611184"), "{name}: {told}");
+        assert!(printed.contains("b1946ac92492d2347c6235b4d2611184"), "{name}: {printed}");
     }
     server.join().expect("three requests");
     let output = stage.run("genhash", &["--nope"]);

@@ -8,7 +8,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{LIMIT, Reaped, Stage, VIP, send, slow_config, text, until};
+use crate::stage::{ChildGuard, LIMIT, Stage, VIP, send, slow_config, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_handover_resets_clients", a_handover_resets_clients),
@@ -23,7 +23,10 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_address_that_stays_resets_no_client", an_address_that_stays_resets_no_client),
     ("a_crash_and_dont_release_reset_no_client", a_crash_and_dont_release_reset_no_client),
     ("a_pulled_cable_resets_no_client", a_pulled_cable_resets_no_client),
-    ("the_proxy_closes_what_a_lost_address_had", the_proxy_closes_what_a_lost_address_had),
+    (
+        "the_proxy_closes_connections_of_a_lost_address",
+        the_proxy_closes_connections_of_a_lost_address,
+    ),
     ("a_former_worker_is_reached", a_former_worker_is_reached),
 ];
 
@@ -52,16 +55,16 @@ listen web
 ";
 
 /// A connection from the lab's client to the program on n1, directly or through the proxy.
-struct Link {
+struct Connection {
     client: TcpStream,
     server: TcpStream,
 }
 
-impl Link {
+impl Connection {
     fn open(stage: &Stage, program: &TcpListener, ip: IpAddr, port: u16) -> Self {
-        let mut link = Self { client: connect(stage, ip, port), server: accept(program) };
-        link.expect_open();
-        link
+        let mut connection = Self { client: connect(stage, ip, port), server: accept(program) };
+        connection.expect_open();
+        connection
     }
 
     #[track_caller]
@@ -117,12 +120,12 @@ fn read_head(stream: &mut TcpStream) -> String {
     text(&head).to_lowercase()
 }
 
-fn start_proxy(stage: &Stage) -> Reaped {
+fn start_proxy(stage: &Stage) -> ChildGuard {
     stage.write("/run/haproxy.cfg", PROXY);
-    Reaped(stage.spawn("haproxy", &["-W", "-db", "-f", "/run/haproxy.cfg"], &[]))
+    ChildGuard(stage.spawn("haproxy", &["-W", "-db", "-f", "/run/haproxy.cfg"], &[]))
 }
 
-fn pid(process: &Reaped) -> i32 {
+fn pid(process: &ChildGuard) -> i32 {
     process.0.id().cast_signed()
 }
 
@@ -147,16 +150,16 @@ fn hand_over(stage: &Stage) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// After `moves`, the connections of the virtual IP are closed on both sides, and those of the node's own address are not.
+/// After `moves`, the connections of the virtual IP are closed on both sides, but not those of the node's own address.
 fn expect_resets(stage: &mut Stage, moves: impl FnOnce(&mut Stage)) {
     let (program, _proxy) = (listen(stage), start_proxy(stage));
     let own = IpAddr::from([198, 51, 100, 1]);
-    let affected = [LOCAL, TCP].map(|port| Link::open(stage, &program, VIP, port));
-    let others = [LOCAL, TCP].map(|port| Link::open(stage, &program, own, port));
+    let affected = [LOCAL, TCP].map(|port| Connection::open(stage, &program, VIP, port));
+    let others = [LOCAL, TCP].map(|port| Connection::open(stage, &program, own, port));
     moves(stage);
     stage.wait_no_vip();
-    affected.into_iter().for_each(Link::expect_closed);
-    others.into_iter().for_each(|mut link| link.expect_open());
+    affected.into_iter().for_each(Connection::expect_closed);
+    others.into_iter().for_each(|mut connection| connection.expect_open());
 }
 
 fn a_handover_resets_clients(stage: &mut Stage) {
@@ -214,8 +217,8 @@ fn a_handover_waits_for_a_request(stage: &mut Stage) {
     start_pair(stage, &slow_config());
     let _proxy = start_proxy(stage);
     let mut command =
-        expect_grace(stage, || Reaped(stage.spawn("standfast", &["handover", "A"], &[])));
-    assert!(until("it ends", || command.0.try_wait().unwrap()).success());
+        expect_grace(stage, || ChildGuard(stage.spawn("standfast", &["handover", "A"], &[])));
+    assert!(until("the command exits", || command.0.try_wait().unwrap()).success());
 }
 
 fn a_stop_waits_for_a_request(stage: &mut Stage) {
@@ -242,10 +245,10 @@ fn a_stopped_proxy_waits_for_a_request(stage: &mut Stage) {
 fn a_cancelled_handover_resets_no_client(stage: &mut Stage) {
     stage.start(&slow_config());
     let (program, _proxy) = (listen(stage), start_proxy(stage));
-    let mut links = [LOCAL, TCP].map(|port| Link::open(stage, &program, VIP, port));
+    let mut connections = [LOCAL, TCP].map(|port| Connection::open(stage, &program, VIP, port));
     let error = hand_over(stage).unwrap_err();
     assert!(error.contains("stays MASTER"), "{error}");
-    links.iter_mut().for_each(Link::expect_open);
+    connections.iter_mut().for_each(Connection::expect_open);
     let keeps_alive = || {
         let mut client = connect(stage, VIP, HTTP);
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
@@ -258,42 +261,42 @@ fn a_cancelled_handover_resets_no_client(stage: &mut Stage) {
 fn an_address_that_stays_resets_no_client(stage: &mut Stage) {
     stage.start(&slow_config());
     stage.lab.node(1).command(&format!("ip addr add {VIP}/32 dev lo")).unwrap();
-    let mut link = Link::open(stage, &listen(stage), VIP, LOCAL);
+    let mut connection = Connection::open(stage, &listen(stage), VIP, LOCAL);
     assert_eq!(stage.stop(), 0);
-    link.expect_open();
+    connection.expect_open();
 }
 
 fn a_crash_and_dont_release_reset_no_client(stage: &mut Stage) {
     stage.launch(&slow_config(), &["--dont-release-vrrp"]);
     stage.wait_vip();
-    let mut link = Link::open(stage, &listen(stage), VIP, LOCAL);
+    let mut connection = Connection::open(stage, &listen(stage), VIP, LOCAL);
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     stage.wait_advert();
-    link.expect_open();
+    connection.expect_open();
     assert_eq!(stage.stop(), 0);
-    link.expect_open();
+    connection.expect_open();
 }
 
 /// No reset could arrive, and the address may be back soon.
 fn a_pulled_cable_resets_no_client(stage: &mut Stage) {
     stage.start(&slow_config());
-    let mut link = Link::open(stage, &listen(stage), VIP, LOCAL);
+    let mut connection = Connection::open(stage, &listen(stage), VIP, LOCAL);
     stage.lab.pull(1, 0).unwrap();
     stage.wait_no_vip();
     stage.lab.plug(1, 0).unwrap();
     until("the address returns", || stage.lab.holds(1, VIP));
-    link.expect_open();
+    connection.expect_open();
 }
 
 /// There is no daemon, and the worker is in a `chroot`.
-fn the_proxy_closes_what_a_lost_address_had(stage: &mut Stage) {
+fn the_proxy_closes_connections_of_a_lost_address(stage: &mut Stage) {
     let ip = |line: &str| drop(stage.lab.node(1).command(&format!("ip addr {line}")).unwrap());
     let (program, _proxy) = (listen(stage), start_proxy(stage));
     let [mut lost, mut returned, mut moved] = [100, 101, 102].map(|host| {
         ip(&format!("add 198.51.100.{host}/32 dev eth0"));
-        Link::open(stage, &program, [198, 51, 100, host].into(), TCP)
+        Connection::open(stage, &program, [198, 51, 100, host].into(), TCP)
     });
     ip("add 198.51.100.102/32 dev lo");
     ip("del 198.51.100.102/32 dev eth0");
@@ -311,21 +314,21 @@ fn a_former_worker_is_reached(stage: &mut Stage) {
     let proxy = start_proxy(stage);
     stage.start(&config_with("track_proxy"));
     start_backup(stage, &slow_config());
-    let mut link = Link::open(stage, &listen(stage), VIP, TCP);
+    let mut connection = Connection::open(stage, &listen(stage), VIP, TCP);
     let reloaded = PROXY.replace("nbthread 1", "nbthread 2").replace("status 200", "status 204");
     stage.write("/run/haproxy.cfg", &reloaded);
     send(pid(&proxy), Signal::SIGUSR2);
-    let ask = |wanted: &str| {
+    let response_has = |wanted: &str| {
         let mut client = connect(stage, VIP, HTTP);
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         let head = read_head(&mut client);
         (head.starts_with("http/1.1 204") && head.contains(wanted)).then_some(())
     };
-    until("the new worker serves", || ask(""));
+    until("the new worker serves", || response_has(""));
     let is_known = || text(&stage.run("standfast", &["timeline"]).stdout).contains("reloaded");
     until("the master has finished the reload", is_known);
     send(pid(&proxy), Signal::SIGTERM);
-    wait_until(LIMIT, || ask("connection: close")).expect("the address is leaving");
-    link.expect_open();
-    link.expect_closed();
+    wait_until(LIMIT, || response_has("connection: close")).expect("the address is leaving");
+    connection.expect_open();
+    connection.expect_closed();
 }

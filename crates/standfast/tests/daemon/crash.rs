@@ -12,37 +12,37 @@ use crate::stage::{
 };
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_role_that_dies_goes_on_as_what_it_was", once),
-    ("a_role_that_starts_outlives_a_signal_to_reload", signal_at_start),
-    ("with_nopreempt_a_role_that_stood_still_and_died_leaves_the_address", stood_still),
-    ("a_backup_that_stood_still_reads_the_adverts_that_wait", backup_wakes),
-    ("a_master_that_stood_still_sees_its_fault_before_it_answers", master_wakes),
-    ("a_fault_goes_on_whose_reason_changed_while_the_role_stood_still", fault_wakes),
-    ("a_real_time_limit_without_a_priority_kills_nobody", limit_alone),
-    ("a_short_real_time_limit_kills_no_start", short_limit),
-    ("a_master_that_asks_for_more_priority_does_not_get_less", punctual),
-    ("a_session_that_goes_on_keeps_the_real_time_priority", stays_punctual),
-    ("what_was_known_is_known_after_a_crash", memory),
+    ("crashed_role_resumes_its_state", single_crash),
+    ("starting_role_survives_sighup", signal_at_start),
+    ("with_nopreempt_a_role_that_stalled_and_died_releases_the_address", stalled_then_killed),
+    ("stalled_backup_reads_queued_adverts", backup_resumes),
+    ("stalled_master_handles_its_fault_before_adverts", master_resumes),
+    ("fault_continues_if_its_reason_changes_during_a_stall", fault_changes),
+    ("rttime_limit_is_not_set_without_a_priority", limit_alone),
+    ("short_rttime_limit_does_not_kill_the_start", short_limit),
+    ("master_with_a_nice_value_still_gets_realtime_priority", realtime_with_nice),
+    ("resumed_bfd_session_keeps_the_realtime_priority", realtime_after_upgrade),
+    ("trackers_and_events_survive_a_crash", state_survives),
     ("a_role_that_is_dead_at_a_reload_leaves_nothing_behind", dead_at_a_reload),
-    ("a_role_that_dies_again_and_again_lets_go", often),
-    ("without_room_for_a_role_its_address_goes_until_there_is_some", no_room),
-    ("the_api_outlasts_a_lack_of_descriptors", no_room_for_the_api),
-    ("a_supervisor_that_dies_takes_its_role_along", supervisor),
-    ("started_again_at_once_it_can_be_asked", at_once),
-    ("started_again_at_once_it_waits_for_the_role_before", after_the_orphan),
-    ("without_respawn_the_end_is_clean", no_respawn),
-    ("between_two_lives_a_stop_cleans_up", between),
-    ("a_role_that_hangs_is_killed_and_cleaned_up_behind", hanging),
-    ("a_role_that_cannot_die_holds_up_no_stop", undying),
-    ("a_role_that_stops_and_cannot_end_is_not_waited_for", undying_stop),
-    ("a_role_that_crashes_and_cannot_end_is_replaced", undying_crash),
-    ("the_log_names_a_script_that_cannot_die", undying_script),
+    ("repeated_crashes_release_the_address", repeated_crashes),
+    ("address_is_released_while_the_role_cannot_be_started", no_descriptors),
+    ("the_api_outlasts_a_lack_of_descriptors", no_descriptors_for_the_api),
+    ("supervisor_death_stops_its_role", supervisor),
+    ("immediately_restarted_daemon_responds", immediate_restart),
+    ("immediately_restarted_daemon_waits_for_the_old_role", after_the_orphan),
+    ("without_respawn_a_crash_cleans_up", no_respawn),
+    ("stop_during_the_restart_delay_cleans_up", stop_before_restart),
+    ("a_role_that_hangs_is_killed_and_cleaned_up", hanging),
+    ("unkillable_role_does_not_block_a_stop", unkillable),
+    ("a_role_that_stops_and_cannot_exit_is_not_waited_for", unkillable_at_stop),
+    ("a_role_that_crashes_and_cannot_exit_is_replaced", unkillable_after_crash),
+    ("the_log_names_an_unkillable_script", unkillable_script),
     ("a_clean_up_that_dies_leaves_no_address", cleaner_dies),
     ("with_dont_release_a_clean_up_leaves_the_address", dont_release),
     ("an_owner_in_fault_removes_what_keepalived_left_on_its_vmac", left_on_vmac),
 ];
 
-fn once(stage: &mut Stage) {
+fn single_crash(stage: &mut Stage) {
     stage.start(CONFIG);
     let first = stage.wait_role(None);
     stage.wait_advert();
@@ -52,16 +52,16 @@ fn once(stage: &mut Stage) {
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.wait_pid("/run/vrrp.pid"), second);
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     let adverts = stage.lab.adverts(1, Duration::ZERO);
     assert!(adverts.iter().all(|(_, advert)| advert.priority == 200));
-    let snapshot = stage.ask(&["status"]);
+    let snapshot = stage.query(&["status"]);
     assert_eq!(snapshot["node"]["restarts"], 1);
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
 }
 
-fn stood_still(stage: &mut Stage) {
+fn stalled_then_killed(stage: &mut Stage) {
     let config = CONFIG.replace("advert_int 0.1", "advert_int 0.3\n nopreempt");
     stage.start(&config);
     stage.start_second(&config.replace("priority 200", "priority 100"));
@@ -76,7 +76,7 @@ fn stood_still(stage: &mut Stage) {
     assert!(stage.lab.adverts(1, since).is_empty() && stage.lab.holds(2, VIP));
 }
 
-fn backup_wakes(stage: &mut Stage) {
+fn backup_resumes(stage: &mut Stage) {
     let config = CONFIG.replace("advert_int 0.1", "advert_int 0.3");
     stage.start(&config);
     stage.start_second(&config.replace("priority 200", "priority 100"));
@@ -89,10 +89,10 @@ fn backup_wakes(stage: &mut Stage) {
         send(role, signal);
         (0..adverts).for_each(|_| stage.wait_advert());
     }
-    assert!(stage.lab.adverts(2, Duration::ZERO).is_empty(), "it took over");
+    assert!(stage.lab.adverts(2, Duration::ZERO).is_empty(), "the backup took over");
 }
 
-fn master_wakes(stage: &mut Stage) {
+fn master_resumes(stage: &mut Stage) {
     let config = CONFIG.replace("version 3", "version 3\n track_interface {\n lo\n }");
     stage.start(&config);
     let role = stage.wait_role(None);
@@ -107,7 +107,7 @@ fn master_wakes(stage: &mut Stage) {
 }
 
 /// The role learns in one batch of events that one fault has ended and another has started.
-fn fault_wakes(stage: &mut Stage) {
+fn fault_changes(stage: &mut Stage) {
     stage.start(&CONFIG.replace("version 3", "version 3\n track_interface {\n lo\n }"));
     let role = stage.wait_role(None);
     let ip = |words: &str| stage.lab.node(1).command(&format!("ip {words}")).expect("ip");
@@ -151,7 +151,7 @@ fn short_limit(stage: &mut Stage) {
 }
 
 /// A master that BFD monitors must respond within 200 ms, even on a busy machine.
-fn punctual(stage: &mut Stage) {
+fn realtime_with_nice(stage: &mut Stage) {
     if !stage.allows_realtime() {
         return;
     }
@@ -161,7 +161,7 @@ fn punctual(stage: &mut Stage) {
     wait_realtime(stage.wait_role(None));
 }
 
-fn stays_punctual(stage: &mut Stage) {
+fn realtime_after_upgrade(stage: &mut Stage) {
     if !stage.allows_realtime() {
         return;
     }
@@ -173,8 +173,8 @@ fn stays_punctual(stage: &mut Stage) {
     stage.start_second(&config(1).replace("priority 200", "priority 100"));
     let role = stage.wait_role(None);
     wait_realtime(role);
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     wait_realtime(stage.wait_role(Some(role)));
 }
 
@@ -188,13 +188,13 @@ fn wait_realtime(role: i32) {
 }
 
 /// A script's failure reason and the event history are reported both before and after a crash.
-fn memory(stage: &mut Stage) {
+fn state_survives(stage: &mut Stage) {
     let script = "vrrp_script chk {\n script \"/bin/sh -c 'echo the reason >&2; exit 3'\"\n \
                   interval 1\n weight -5\n user root\n}\n";
     let tracking = CONFIG.replacen("{\n", "{\n track_script {\n chk\n }\n", 1);
     stage.start(&format!("{script}{tracking}"));
     stage.wait_line("VRRP_Script(chk) failed (exited with status 3");
-    let trackers = |stage: &Stage| stage.ask(&["status"])["trackers"].clone();
+    let trackers = |stage: &Stage| stage.query(&["status"])["trackers"].clone();
     let before = trackers(stage);
     let first = stage.wait_role(None);
     let since = stage.lab.now();
@@ -231,16 +231,16 @@ fn dead_at_a_reload(stage: &mut Stage) {
         let gone = stage.lab.wait_address(1, address, false, since, LIMIT);
         assert!(gone.is_some(), "{address} is still there");
     }
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     // The removed instance sends priority 0, so that its peers do not have to wait.
     let released = |advert: &lab::packet::Advert| advert.vrid == 52 && advert.priority == 0;
     assert!(stage.lab.wait_advert(1, since, LIMIT, released).is_some());
     assert_eq!(stage.stop(), 0);
 }
 
-fn often(stage: &mut Stage) {
-    let told = "version 3\n notify_stop \"/bin/touch /run/stopped\" root";
-    stage.start(&CONFIG.replace("version 3", told));
+fn repeated_crashes(stage: &mut Stage) {
+    let notify = "version 3\n notify_stop \"/bin/touch /run/stopped\" root";
+    stage.start(&CONFIG.replace("version 3", notify));
     let mut before = None;
     for _ in 0..5 {
         let role = stage.wait_role(before);
@@ -255,7 +255,7 @@ fn often(stage: &mut Stage) {
 }
 
 /// The address is released, because another node takes over after a few seconds.
-fn no_room(stage: &mut Stage) {
+fn no_descriptors(stage: &mut Stage) {
     stage.start(CONFIG);
     let role = stage.wait_role(None);
     let supervisor = stage.wait_pid("/run/keepalived.pid");
@@ -272,14 +272,14 @@ fn no_room(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
 }
 
-fn no_room_for_the_api(stage: &mut Stage) {
+fn no_descriptors_for_the_api(stage: &mut Stage) {
     stage.start(CONFIG);
     let supervisor = stage.wait_pid("/run/keepalived.pid");
     limit_files(supervisor, 3);
     let _client = crate::api::connect(stage);
     stage.wait_line("restarting the console role in 1 s");
     limit_files(supervisor, 1024);
-    assert_eq!(crate::api::ask(stage, "GET", "/v1/node", "").0, 200);
+    assert_eq!(crate::api::call_api(stage, "GET", "/v1/node", "").0, 200);
     assert_eq!(stage.stop(), 0);
 }
 
@@ -301,7 +301,7 @@ fn supervisor(stage: &mut Stage) {
     stage.start(CONFIG);
 }
 
-fn at_once(stage: &mut Stage) {
+fn immediate_restart(stage: &mut Stage) {
     stage.start(CONFIG);
     let old = stage.wait_role(None);
     // The old role still exists when the next daemon starts.
@@ -309,31 +309,31 @@ fn at_once(stage: &mut Stage) {
     stage.daemon().signal(Signal::SIGKILL);
     assert!(stage.daemon().wait_exit(LIMIT).is_some());
     stage.launch(CONFIG, &["-D"]);
-    let answers = || stage.try_ask(&["status"])?["node"]["pid"].as_i64();
-    let role = until("the new role responds", answers);
+    let role_pid = || stage.try_query(&["status"])?["node"]["pid"].as_i64();
+    let role = until("the new role responds", role_pid);
     assert_ne!(role, i64::from(old));
     send(old, Signal::SIGKILL);
 }
 
 /// The old role waits a second for a successor. Then it notifies scripts of the stop and restores kernel settings.
 fn after_the_orphan(stage: &mut Stage) {
-    stage.write("/run/tell", "echo $3 >> /run/told");
+    stage.write("/run/notify", "echo $3 >> /run/notified");
     let config = CONFIG
-        .replace("priority 200", "priority 255\n use_vmac\n notify \"/bin/sh /run/tell\" root");
+        .replace("priority 200", "priority 255\n use_vmac\n notify \"/bin/sh /run/notify\" root");
     let config = config.replace("advert_int 0.1", "advert_int 1");
-    let told = |stage: &Stage, lines: usize| {
+    let states = |stage: &Stage, lines: usize| {
         let enough =
-            || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() >= lines);
+            || Some(stage.lab.read(1, "/run/notified")).filter(|it| it.lines().count() >= lines);
         wait_until(LIMIT, enough).unwrap_or_default()
     };
     stage.launch(&config, &[]);
-    assert_eq!(told(stage, 1), "MASTER\n");
+    assert_eq!(states(stage, 1), "MASTER\n");
     let old = stage.wait_role(None);
     stage.daemon().signal(Signal::SIGKILL);
     wait_gone(stage.daemon().pid());
     stage.launch(&config, &[]);
     wait_gone(old);
-    assert_eq!(told(stage, 3), "MASTER\nSTOP\nMASTER\n");
+    assert_eq!(states(stage, 3), "MASTER\nSTOP\nMASTER\n");
     let setting = stage.lab.node(1).command("cat /proc/sys/net/ipv4/conf/eth0/arp_ignore");
     assert_eq!(setting.expect("cat").trim(), "1");
 }
@@ -346,7 +346,7 @@ fn no_respawn(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn between(stage: &mut Stage) {
+fn stop_before_restart(stage: &mut Stage) {
     stage.start(CONFIG);
     let mut before = None;
     for death in 1..=4 {
@@ -369,7 +369,7 @@ fn hanging(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn undying(stage: &mut Stage) {
+fn unkillable(stage: &mut Stage) {
     stage.start(&format!("child_wait_time 1\n{CONFIG}"));
     let role = stage.wait_role(None);
     let _held = hold(role);
@@ -378,28 +378,28 @@ fn undying(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn undying_stop(stage: &mut Stage) {
+fn unkillable_at_stop(stage: &mut Stage) {
     stage.start(CONFIG);
     let _held = hold(stage.wait_role(None));
     assert_eq!(stage.stop(), 0);
     stage.wait_line("hangs in the kernel");
-    assert_eq!(stage.lines("did not stop in time"), 0, "it had stopped in time");
+    assert_eq!(stage.lines("did not stop in time"), 0, "the role did stop in time");
     stage.wait_no_vip();
 }
 
-fn undying_crash(stage: &mut Stage) {
+fn unkillable_after_crash(stage: &mut Stage) {
     stage.start(CONFIG);
     let role = stage.wait_role(None);
     let _held = hold(role);
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
 }
 
-fn undying_script(stage: &mut Stage) {
+fn unkillable_script(stage: &mut Stage) {
     const CHECK: &str = "#!/usr/bin/perl\nuse threads; async { sleep 60 };\n\
         open F, '>/run/child'; print F \"$$\\n\"; close F; sleep 60";
     stage.write("/run/check.pl", CHECK);
@@ -416,15 +416,15 @@ fn cleaner_dies(stage: &mut Stage) {
     let config =
         CONFIG.replace("version 3", more).replace("/24\n", "/24\n 198.51.100.101 use_vmac\n");
     stage.start(&format!("child_wait_time 1\n{config}"));
-    let look = |stage: &Stage| {
+    let kernel_state = |stage: &Stage| {
         let line =
             "ip -br link | grep -o ^vrrp; nft list tables; sysctl -n net.ipv4.conf.eth0.arp_filter";
         stage.shell(line)
     };
-    assert_eq!(look(stage), "vrrp\ntable ip keepalived\n1\n");
+    assert_eq!(kernel_state(stage), "vrrp\ntable ip keepalived\n1\n");
     stop_without_a_cleaner(stage);
     stage.wait_no_vip();
-    assert_eq!(look(stage), "0\n");
+    assert_eq!(kernel_state(stage), "0\n");
 }
 
 fn dont_release(stage: &mut Stage) {
@@ -435,7 +435,7 @@ fn dont_release(stage: &mut Stage) {
         stage.launch(&config, options);
         assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
     };
-    let is_there = |stage: &Stage| {
+    let has_address = |stage: &Stage| {
         let addresses = stage.lab.node(1).command("ip -br address").expect("ip");
         addresses.contains("198.51.100.100/")
     };
@@ -443,30 +443,34 @@ fn dont_release(stage: &mut Stage) {
     send(stage.wait_role(None), Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
     stage.wait_line("cleaning up after it");
-    assert!(is_there(stage), "the process that cleans up has removed it");
+    assert!(has_address(stage), "the process that cleans up has removed it");
     start(stage, &["-V"]);
     stop_without_a_cleaner(stage);
-    assert!(is_there(stage), "the supervisor has removed it");
+    assert!(has_address(stage), "the supervisor has removed it");
     // A crash is not a requested stop, so `-V` does not apply.
     start(stage, &["-V", "-R"]);
     send(stage.wait_role(None), Signal::SIGKILL);
     assert_eq!(stage.exit_status(), 1);
-    assert!(!is_there(stage));
+    assert!(!has_address(stage));
 }
 
 /// Stops the daemon while the role hangs, and makes the cleanup process fail before `main` by hiding one of its
 /// libraries.
 fn stop_without_a_cleaner(stage: &Stage) {
     let role = stage.wait_role(None);
-    let maps = std::fs::read_to_string(format!("/proc/{role}/maps")).expect("it runs");
+    let maps = std::fs::read_to_string(format!("/proc/{role}/maps")).expect("a running process");
     let library = maps.split_whitespace().find(|word| word.contains("/libgcc_s."));
-    let library = library.expect("it is linked with libgcc");
+    let library = library.expect("a mapping of libgcc");
     stage.write("/run/empty", "");
-    stage.lab.node(1).feed(&["mount", "--bind", "/run/empty", library], "").expect("mount");
+    stage
+        .lab
+        .node(1)
+        .run_with_input(&["mount", "--bind", "/run/empty", library], "")
+        .expect("mount");
     send(role, Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
     stage.wait_line("cleaning up in the supervisor");
-    stage.lab.node(1).feed(&["umount", library], "").expect("umount");
+    stage.lab.node(1).run_with_input(&["umount", library], "").expect("umount");
 }
 
 fn left_on_vmac(stage: &mut Stage) {

@@ -6,38 +6,38 @@ use lab::journal::{satisfies, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, send, text, until, until_has};
+use crate::stage::{CONFIG, ChildGuard, LIMIT, Stage, VIP, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
-    ("a_firewall_that_closes_around_the_master", enclosed),
+    ("a_firewall_that_drops_outgoing_adverts", outgoing_firewall),
     ("an_address_of_two_machines", duplicate),
     ("an_interface_that_is_down", interface),
     ("a_default_route_that_is_gone", gateway),
-    ("a_folder_that_the_service_makes", folder),
-    ("a_daemon_that_stands_still", held),
+    ("a_directory_that_the_service_creates", folder),
+    ("a_suspended_daemon", suspended),
     ("a_proxy_without_its_socket", unreachable),
     ("a_proxy_under_a_link_with_a_name_of_its_own", linked),
     ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
     #[cfg(feature = "lua")]
-    ("a_proxy_with_a_thread_that_stands_still", stalled),
+    ("a_proxy_with_a_stalled_thread", stalled),
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
     ("keepalived_itself_beside_our_proxy", original),
     ("haproxy_itself_where_no_daemon_runs", original_proxy),
     ("an_owner_keeps_its_address", owner),
-    ("two_masters_that_cannot_be_told_apart", twins),
+    ("two_masters_with_the_same_virtual_mac", same_virtual_mac),
     ("another_proxy_with_a_task_of_its_own", neighbour),
     ("a_keepalived_with_addresses_of_its_own", other_router),
     ("forwarding_keeps_the_advertised_default_route", forwarding),
-    ("a_file_with_which_no_client_is_served", hindered),
-    ("a_file_of_the_service_that_is_gone", gone),
-    ("the_only_address_is_not_to_be_deleted", only),
+    ("a_configuration_that_cannot_serve_clients", cannot_serve),
+    ("a_missing_file_of_the_service", missing_file),
+    ("no_advice_to_delete_the_only_address", only_address),
     ("a_rule_of_iptables_in_another_table", mangle),
     ("the_interface_of_an_address_is_down", device),
-    ("a_token_is_not_to_be_written_over", token),
+    ("no_advice_to_overwrite_a_token", token),
     ("a_check_by_a_path_that_leads_to_the_daemon_is_named", linked_proxy),
-    ("what_an_authority_has_signed_has_expired", expired),
+    ("expired_certificates_and_revocation_lists", expired),
     ("a_healthy_machine", healthy),
 ];
 
@@ -47,26 +47,26 @@ const PATH: &str = "/run/k.conf";
 fn errors(stage: &Stage) -> Vec<String> {
     stage.write(PATH, CONFIG);
     let output = stage.run("standfast", &["doctor", "--json", PATH]);
-    let answer: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let findings = answer["findings"].as_array().expect("a list");
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let findings = json["findings"].as_array().expect("a list");
     let errors: Vec<_> = findings.iter().filter(|it| it["severity"] == "error").collect();
-    assert_eq!(output.status.code(), Some(if errors.is_empty() { 0 } else { 2 }), "{answer:#}");
-    assert!(errors.iter().all(|it| it["remedy"][0].is_string()), "{answer:#}");
+    assert_eq!(output.status.code(), Some(if errors.is_empty() { 0 } else { 2 }), "{json:#}");
+    assert!(errors.iter().all(|it| it["remedy"][0].is_string()), "{json:#}");
     errors.iter().map(|it| it["name"].as_str().expect("a name").to_owned()).collect()
 }
 
 /// Waits until a proxy responds for this section and has its process name, which it takes only when it serves.
-fn wait_serving(stage: &Stage, proxy: &Reaped, section: &str) {
-    until("it answers", || stage.try_ask(&["explain", section]));
+fn wait_serving(stage: &Stage, proxy: &ChildGuard, section: &str) {
+    until("a response", || stage.try_query(&["explain", section]));
     let has_name = || sys::process::name_of(proxy.0.id()).filter(|it| it.starts_with("haproxy"));
-    until("it has its name", has_name);
+    until("the proxy has its process name", has_name);
 }
 
 fn firewall(stage: &mut Stage) {
     let node = stage.lab.node(1);
     let rules = "table inet filter {\n chain input {\n type filter hook input priority 0; policy drop;\n \
                  ct state established,related accept\n tcp dport 22 accept\n }\n}\n";
-    node.feed(&["nft", "-f", "-"], rules).expect("nft");
+    node.run_with_input(&["nft", "-f", "-"], rules).expect("nft");
     assert_eq!(errors(stage).first().map(String::as_str), Some("firewall-drops-vrrp"));
     let remedy = "nft insert rule inet filter input meta l4proto 112 accept";
     stage.lab.node(1).command(remedy).expect("the command that it names");
@@ -74,46 +74,46 @@ fn firewall(stage: &mut Stage) {
     let text = format!("listen web\n bind :80,:443,:8404,{VIP}:3306\n");
     let rule = "nft insert rule inet filter input ip saddr 203.0.113.0/24 tcp dport 80 accept";
     stage.lab.node(1).command(rule).expect("nft");
-    let said = with_proxy(stage, &text);
-    let is_closed = |port| said.contains(&format!("drops connections to {VIP}:{port}:"));
-    assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
-    assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
+    let report = with_proxy(stage, &text);
+    let is_closed = |port| report.contains(&format!("drops connections to {VIP}:{port}:"));
+    assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{report}");
+    assert!(report.contains("--add-port=443/tcp") && !report.contains("--reload"), "{report}");
 
-    assert!(!said.contains("8784/udp"), "no fast takeover: {said}");
+    assert!(!report.contains("8784/udp"), "no fast takeover: {report}");
     let slow = CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on");
     for (port, more) in [(8784, ""), (3784, "bfd_instance B {\n neighbor_ip 198.51.100.2\n}\n")] {
         stage.write(PATH, &format!("{more}{slow}"));
-        let said =
+        let report =
             || crate::stage::text(&stage.run("standfast", &["doctor", "--json", PATH]).stdout);
-        assert!(said().contains(&format!("ufw allow {port}/udp")), "{}", said());
+        assert!(report().contains(&format!("ufw allow {port}/udp")), "{}", report());
         let rule = format!("nft insert rule inet filter input udp dport {port} ip ttl 255 accept");
         stage.lab.node(1).command(&rule).expect("nft");
-        assert!(!said().contains("/udp"), "{}", said());
+        assert!(!report().contains("/udp"), "{}", report());
     }
 
     stage.write(PATH, "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n }\n}\n");
     stage.write("/run/announced.cfg", "listen web\n bind :80,:443\n");
     let output = stage.run("standfast", &["doctor", "--json", PATH, "/run/announced.cfg"]);
-    let said = String::from_utf8_lossy(&output.stdout);
-    let is_closed = |port| said.contains(&format!("drops connections to 203.0.113.80:{port}:"));
-    assert_eq!([80, 443].map(is_closed), [false, true], "{said}");
+    let report = String::from_utf8_lossy(&output.stdout);
+    let is_closed = |port| report.contains(&format!("drops connections to 203.0.113.80:{port}:"));
+    assert_eq!([80, 443].map(is_closed), [false, true], "{report}");
 }
 
-fn enclosed(stage: &mut Stage) {
+fn outgoing_firewall(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.wait_advert();
     let node = stage.lab.node(1);
-    let wait_told = |wanted: &str| {
-        let said = || text(&stage.run("standfast", &["status", "--check"]).stdout);
-        until_has(wanted, said);
+    let wait_for_check = |wanted: &str| {
+        let report = || text(&stage.run("standfast", &["status", "--check"]).stdout);
+        until_has(wanted, report);
     };
-    wait_told("OK: ");
+    wait_for_check("OK: ");
     let rules = "table inet filter {\n chain output {\n \
                  type filter hook output priority 0; policy drop;\n }\n}\n";
-    node.feed(&["nft", "-f", "-"], rules).expect("nft");
-    wait_told("CRITICAL: A: the firewall drops outgoing adverts");
+    node.run_with_input(&["nft", "-f", "-"], rules).expect("nft");
+    wait_for_check("CRITICAL: A: the firewall drops outgoing adverts");
     node.command("nft delete table inet filter").expect("nft");
-    wait_told("OK: ");
+    wait_for_check("OK: ");
 }
 
 fn duplicate(stage: &mut Stage) {
@@ -132,23 +132,23 @@ fn interface(stage: &mut Stage) {
 fn gateway(stage: &mut Stage) {
     stage.write(PATH, CONFIG);
     let run = |line: &str| stage.lab.node(1).command(line).expect(line);
-    let said = || text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    let report = || text(&stage.run("standfast", &["doctor", PATH]).stdout);
     run("mkdir -p /run/etc/network/interfaces.d");
     run("mount --bind /run/etc /etc");
     // A machine does not have to have a default route.
     let unused = "iface eth1 inet static\n gateway 203.0.113.254\n# gateway 198.51.100.253\n";
     stage.write("/run/etc/network/interfaces", unused);
-    assert!(!said().contains("no-default-route"), "{}", said());
+    assert!(!report().contains("no-default-route"), "{}", report());
     let used = "iface eth0 inet static\n\tgateway 198.51.100.254\n";
     stage.write("/run/etc/network/interfaces.d/eth0", used);
     let remedy = "ip route add default via 198.51.100.254 dev eth0";
-    assert!(said().contains("no-default-route") && said().contains(remedy), "{}", said());
+    assert!(report().contains("no-default-route") && report().contains(remedy), "{}", report());
     run(remedy);
-    assert!(!said().contains("no-default-route"), "{}", said());
+    assert!(!report().contains("no-default-route"), "{}", report());
     run("ip route del default");
     run("ip route add 0.0.0.0/1 via 198.51.100.254");
     run("ip route add 128.0.0.0/1 via 198.51.100.254");
-    assert!(!said().contains("no-default-route"), "{}", said());
+    assert!(!report().contains("no-default-route"), "{}", report());
 }
 
 /// The JSON report of `doctor` with this haproxy.cfg too.
@@ -161,19 +161,19 @@ fn with_proxy(stage: &Stage, text: &str) -> String {
 fn folder(stage: &mut Stage) {
     let text = "global\n stats socket /run/haproxy/admin.sock\nlisten web\n bind :80\n";
     assert!(with_proxy(stage, text).contains("missing-folder"));
-    std::fs::create_dir_all(stage.lab.node(1).outside("/run/systemd/system")).expect("a folder");
+    std::fs::create_dir_all(stage.lab.node(1).outer_path("/run/systemd/system")).expect("a folder");
     assert!(!with_proxy(stage, text).contains("missing-folder"));
 }
 
-fn held(stage: &mut Stage) {
+fn suspended(stage: &mut Stage) {
     stage.start(CONFIG);
     assert!(errors(stage).is_empty());
     send(stage.daemon().pid(), Signal::SIGSTOP);
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
-    let told = text(&stage.run("standfast", &["status"]).stderr);
+    let status = text(&stage.run("standfast", &["status"]).stderr);
     stage.wait_advert();
     stage.daemon().signal(Signal::SIGCONT);
-    assert!(told.contains("Its roles keep their addresses"), "{told}");
+    assert!(status.contains("Its roles keep their addresses"), "{status}");
     assert_eq!(found.as_deref(), Some("daemon-reports"));
 }
 
@@ -184,7 +184,7 @@ fn unreachable(stage: &mut Stage) {
 fn linked(stage: &mut Stage) {
     // An exporter is not a proxy, so it is not a conflict.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy_exporter").expect("a program");
-    let _other = Reaped(stage.spawn("../haproxy_exporter", &["60"], &[]));
+    let _other = ChildGuard(stage.spawn("../haproxy_exporter", &["60"], &[]));
     unreachable_as(stage, "haproxy-internal");
 }
 
@@ -193,20 +193,21 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     // A symlink, as in the packages, so that the program is recognised as Standfast.
     stage.lab.node(1).command(&format!("ln -s lab/standfast /run/{name}")).expect("a link");
-    let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
-    let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
+    let proxy = ChildGuard(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
+    let socket =
+        stage.lab.node(1).outer_path(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
     until("its socket", || socket.exists());
     let comm = format!("/proc/{}/comm", proxy.0.id());
     let has_name = || std::fs::read_to_string(&comm).ok().filter(|it| it.starts_with("haproxy"));
-    until("it serves", has_name);
+    until("the proxy is serving", has_name);
     // Prevent the master from recreating the socket.
     let hidden = socket.with_file_name(format!(".proxy-{}.sock", proxy.0.id()));
     std::fs::create_dir(hidden).expect("a folder");
     std::fs::remove_file(&socket).expect("its socket");
     assert_eq!(until("an error", || errors(stage).into_iter().next()), "proxy-socket-gone");
     assert!(!errors(stage).contains(&"both-run".to_owned()));
-    let said = text(&stage.run("standfast", &["top"]).stdout);
-    assert!(said.contains("cannot be reached") && said.contains("its socket"), "{said}");
+    let report = text(&stage.run("standfast", &["top"]).stdout);
+    assert!(report.contains("cannot be reached") && report.contains("its socket"), "{report}");
 }
 
 fn other_router(stage: &mut Stage) {
@@ -219,9 +220,9 @@ fn other_router(stage: &mut Stage) {
     ] {
         stage.lab.node(1).command(line).expect(line);
     }
-    let _ours = Reaped(stage.spawn("../ours/keepalived", &["-n", "-f", PATH], &[]));
+    let _ours = ChildGuard(stage.spawn("../ours/keepalived", &["-n", "-f", PATH], &[]));
     // This process has the name and the command line of the original Keepalived.
-    let _other = Reaped(stage.spawn("../keepalived", &["-f", "/run/o.conf"], &[]));
+    let _other = ChildGuard(stage.spawn("../keepalived", &["-f", "/run/o.conf"], &[]));
     let is_rival = |text: &str| {
         stage.write("/run/o.conf", text);
         crate::stage::text(&stage.run("standfast", &["doctor", PATH]).stdout).contains("both-run")
@@ -234,33 +235,33 @@ fn other_router(stage: &mut Stage) {
 
 fn hanging(stage: &mut Stage) {
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
-    let proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    let proxy = ChildGuard(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
     wait_serving(stage, &proxy, "web");
     send(proxy.0.id().try_into().expect("a pid"), Signal::SIGSTOP);
     for words in [&["doctor", "/run/h.cfg"][..], &["top"], &["explain", "web"], &["tail"]] {
         let output = stage.run("standfast", words);
-        let said = text(&output.stdout) + &text(&output.stderr);
-        assert!(said.contains("does not respond"), "{words:?}: {said}");
+        let report = text(&output.stdout) + &text(&output.stderr);
+        assert!(report.contains("does not respond"), "{words:?}: {report}");
         assert!(
-            said.split_once("passed: ").is_none_or(|(_, fine)| !fine.contains("proxy")),
-            "{said}"
+            report.split_once("passed: ").is_none_or(|(_, fine)| !fine.contains("proxy")),
+            "{report}"
         );
     }
 }
 
 #[cfg(feature = "lua")]
 fn stalled(stage: &mut Stage) {
-    stage.lab.node(1).command("mkfifo /run/disk").expect("a file that keeps its reader waiting");
+    stage.lab.node(1).command("mkfifo /run/disk").expect("a FIFO");
     let action = "core.register_action('read', {'tcp-req'}, function() io.open('/run/disk') end)";
     stage.write("/run/h.lua", action);
     stage.write(
         "/run/h.cfg",
         "global\n nbthread 1\n lua-load /run/h.lua\nlisten web\n bind :80\n tcp-request content lua.read\n",
     );
-    let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
     // The first client blocks the proxy's only thread.
     let connect = || stage.lab.node(1).run(|| std::net::TcpStream::connect(("127.0.0.1", 80)));
-    let _client = until("it listens", || connect().ok());
+    let _client = until("the proxy listens", || connect().ok());
     let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
     until_has("a proxy thread is stalled", doctor);
 }
@@ -269,14 +270,14 @@ fn missing(stage: &mut Stage) {
     stage.start(CONFIG);
     let status = || text(&stage.run("standfast", &["status"]).stdout);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
-    let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    let proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
     until_has("the proxy started", || text(&stage.run("standfast", &["events"]).stdout));
     assert!(!status().contains("! haproxy"), "{}", status());
     drop(proxy);
     until_has("! haproxy: the proxy cannot be reached", status);
     // After a switch back to HAProxy, another program of this name serves.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
-    let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
+    let _original = ChildGuard(stage.spawn("../haproxy", &["60"], &[]));
     until("no error is left", || errors(stage).is_empty());
     let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
     assert!(plan.contains("original HAProxy is running") && !plan.contains("nothing is"), "{plan}");
@@ -286,9 +287,9 @@ fn missing(stage: &mut Stage) {
 fn original(stage: &mut Stage) {
     stage.write(PATH, CONFIG);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
-    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
     stage.lab.node(1).command("cp /bin/sleep /run/keepalived").expect("a program");
-    let _original = Reaped(stage.spawn("../keepalived", &["60"], &[]));
+    let _original = ChildGuard(stage.spawn("../keepalived", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", PATH]).stdout);
     until_has("original Keepalived is running", plan);
     let status = text(&stage.run("standfast", &["status"]).stderr);
@@ -298,7 +299,7 @@ fn original(stage: &mut Stage) {
 fn original_proxy(stage: &mut Stage) {
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
-    let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
+    let _original = ChildGuard(stage.spawn("../haproxy", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stderr);
     until_has("original HAProxy is running", plan);
 }
@@ -306,7 +307,7 @@ fn original_proxy(stage: &mut Stage) {
 fn stopped(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
-    let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    let proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
     wait_serving(stage, &proxy, "web");
     let top = || text(&stage.run("standfast", &["top"]).stdout);
     assert!(!top().contains("was stopped"), "{}", top());
@@ -318,11 +319,11 @@ fn stopped(stage: &mut Stage) {
     // After a switch back to HAProxy, another program of this name serves. One in a container does not count.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let unshare = || Command::new("unshare").args(["--net", "/run/haproxy", "60"]).spawn();
-    let apart = Reaped(stage.lab.node(1).run(unshare).expect("it starts"));
+    let apart = ChildGuard(stage.lab.node(1).run(unshare).expect("a started process"));
     let is_named = || sys::process::name_of(apart.0.id()).filter(|name| name == "haproxy");
-    until("it runs", is_named);
+    until("the program runs", is_named);
     assert!(top().contains(stopped), "{}", top());
-    let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
+    let _original = ChildGuard(stage.spawn("../haproxy", &["60"], &[]));
     until("the notice disappears", || satisfies(top(), |it| !it.contains(stopped)));
 }
 
@@ -332,15 +333,15 @@ fn owner(stage: &mut Stage) {
     stage.launch(&config, &[]);
     stage.wait_advert();
     stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a second MASTER");
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains("duplicate-address"), "{said}");
-    assert!(!said.contains("address del") && !said.contains("no-address"), "{said}");
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(report.contains("duplicate-address"), "{report}");
+    assert!(!report.contains("address del") && !report.contains("no-address"), "{report}");
 }
 
-fn twins(stage: &mut Stage) {
+fn same_virtual_mac(stage: &mut Stage) {
     stage.write(PATH, &CONFIG.replace("198.51.100.100/24", "2001:db8::100/64"));
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains("not checked: duplicate addresses"), "{said}");
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(report.contains("not checked: duplicate addresses"), "{report}");
     stage.start(&CONFIG.replace("version 3", "version 3\n use_vmac"));
     assert!(errors(stage).is_empty());
     for line in [
@@ -359,17 +360,17 @@ fn neighbour(stage: &mut Stage) {
     // Another program of this name, which has the socket as its input.
     node.command("cp /bin/sleep /run/haproxy").expect("a program");
     let original = |address: &'static str| {
-        Reaped(
+        ChildGuard(
             node.run(move || {
                 let socket = std::os::fd::OwnedFd::from(std::net::TcpListener::bind(address)?);
                 Command::new("/run/haproxy").arg("60").stdin(socket).spawn()
             })
-            .expect("it starts"),
+            .expect("a started process"),
         )
     };
     let _database = original("[::]:5432");
     stage.write("/run/h.cfg", "listen web\n bind 127.0.0.1:80\n");
-    let ours = Reaped(stage.spawn("../haproxy-ours", &["-f", "/run/h.cfg"], &[]));
+    let ours = ChildGuard(stage.spawn("../haproxy-ours", &["-f", "/run/h.cfg"], &[]));
     wait_serving(stage, &ours, "web");
     let _elsewhere = original("127.0.0.2:80");
     assert!(errors(stage).is_empty());
@@ -377,17 +378,17 @@ fn neighbour(stage: &mut Stage) {
     let socket = node.run(|| std::net::TcpListener::bind("127.0.0.1:81")).expect("a port");
     let holder = |program: &'static str, arguments: &'static [&str]| {
         let socket = std::os::fd::OwnedFd::from(socket.try_clone().expect("a descriptor"));
-        Reaped(
+        ChildGuard(
             node.run(move || Command::new(program).args(arguments).stdin(socket).spawn())
-                .expect("it starts"),
+                .expect("a started process"),
         )
     };
     stage.write("/run/i.cfg", "listen shared\n bind fd@7\n");
     let second = holder("sh", &["-c", "exec /run/haproxy-ours -q -f /run/i.cfg 7<&0"]);
     let rival = holder("/run/haproxy", &["60"]);
     wait_serving(stage, &second, "shared");
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains(&format!("> kill {}\n", rival.0.id())), "{said}");
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(report.contains(&format!("> kill {}\n", rival.0.id())), "{report}");
 }
 
 fn forwarding(stage: &mut Stage) {
@@ -398,24 +399,25 @@ fn forwarding(stage: &mut Stage) {
     }
     let nat = "virtual_server 2001:db8::100 80 {\n lb_kind NAT\n protocol TCP\n real_server 2001:db8:1::5 80 {\n }\n}\n";
     stage.write(PATH, nat);
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     let remedy = "sysctl -w net/ipv6/conf/eth0/accept_ra=2 net.ipv6.conf.all.forwarding=1";
-    assert!(said.contains(remedy), "{said}");
+    assert!(report.contains(remedy), "{report}");
 }
 
-fn hindered(stage: &mut Stage) {
-    let strangers = "version 3\n unicast_src_ip 198.51.100.2\n unicast_peer {\n 198.51.100.3\n }";
+fn cannot_serve(stage: &mut Stage) {
+    let foreign_source =
+        "version 3\n unicast_src_ip 198.51.100.2\n unicast_peer {\n 198.51.100.3\n }";
     for (config, words) in [
         (format!("global_defs {{\n vrrp_strict\n}}\n{CONFIG}"), "will not respond"),
-        (CONFIG.replace("version 3", strangers), "198.51.100.2 is not an address of eth0"),
+        (CONFIG.replace("version 3", foreign_source), "198.51.100.2 is not an address of eth0"),
     ] {
         stage.write(PATH, &config);
-        let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-        assert!(said.contains(words), "{said}");
+        let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+        assert!(report.contains(words), "{report}");
     }
 }
 
-fn gone(stage: &mut Stage) {
+fn missing_file(stage: &mut Stage) {
     for line in ["mkdir -p /run/etc/default /run/etc/haproxy", "mount --bind /run/etc /etc"] {
         stage.lab.node(1).command(line).expect(line);
     }
@@ -424,49 +426,49 @@ fn gone(stage: &mut Stage) {
     assert_eq!(statuses(), [Some(0); 2]);
     stage.write("/run/etc/default/haproxy", "EXTRAOPTS=\"-f /etc/haproxy/conf.d\"\n");
     assert_eq!(statuses(), [Some(2); 2]);
-    let said = text(&stage.run("standfast", &["check"]).stdout);
-    assert!(said.contains("Cannot open"), "{said}");
+    let report = text(&stage.run("standfast", &["check"]).stdout);
+    assert!(report.contains("Cannot open"), "{report}");
 }
 
-fn only(stage: &mut Stage) {
+fn only_address(stage: &mut Stage) {
     let config = CONFIG.replace(".100/24", ".1/24");
     stage.write(PATH, &config);
     stage.launch(&config, &[]);
-    until("it answers", || stage.try_ask(&["status"]));
+    until("a response", || stage.try_query(&["status"]));
     stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a MASTER");
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains("duplicate-address") && !said.contains("address del"), "{said}");
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(report.contains("duplicate-address") && !report.contains("address del"), "{report}");
 }
 
 fn mangle(stage: &mut Stage) {
     let rules = "table ip mangle {\n chain INPUT {\n type filter hook input priority -150; policy drop;\n }\n}\n";
-    stage.lab.node(1).feed(&["nft", "-f", "-"], rules).expect("nft");
+    stage.lab.node(1).run_with_input(&["nft", "-f", "-"], rules).expect("nft");
     stage.write(PATH, CONFIG);
-    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-    assert!(said.contains("> iptables -t mangle -I INPUT -p 112 -j ACCEPT"), "{said}");
+    let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(report.contains("> iptables -t mangle -I INPUT -p 112 -j ACCEPT"), "{report}");
 }
 
 fn device(stage: &mut Stage) {
     stage.lab.node(1).command("ip link add inner type bridge").expect("an interface");
-    for (words, is_told) in [
+    for (words, is_reported) in [
         ("dev inner", true),
         ("dev inner no_track", false),
         ("\n}\ntrack_interface {\ninner", true),
         ("\n}\ntrack_interface {\ninner weight -9", false),
     ] {
         stage.write(PATH, &CONFIG.replace(".100/24", &format!(".100/24 {words}")));
-        let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
-        assert_eq!(said.contains("inner is administratively down"), is_told, "{said}");
+        let report = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+        assert_eq!(report.contains("inner is administratively down"), is_reported, "{report}");
     }
 }
 
 fn token(stage: &mut Stage) {
     stage.write(PATH, &format!("global_defs {{\n api_token /run/token\n}}\n{CONFIG}"));
-    let said = || text(&stage.run("standfast", &["check", PATH]).stdout);
-    assert!(said().contains("> /run/token"), "{}", said());
+    let report = || text(&stage.run("standfast", &["check", PATH]).stdout);
+    assert!(report().contains("> /run/token"), "{}", report());
     stage.write("/run/token", &"a".repeat(32));
     stage.lab.node(1).command("chmod 644 /run/token").expect("a mode");
-    assert!(said().contains("SF0907") && !said().contains("> /run/token"), "{}", said());
+    assert!(report().contains("SF0907") && !report().contains("> /run/token"), "{}", report());
 }
 
 fn linked_proxy(stage: &mut Stage) {
@@ -474,8 +476,8 @@ fn linked_proxy(stage: &mut Stage) {
     stage.write(PATH, &format!("vrrp_script proxy {{\n script /run/check.sh\n}}\n{CONFIG}"));
     for (file, is_named) in [("/run/lab/standfast", true), ("/bin/true", false)] {
         stage.lab.node(1).command(&format!("ln -sf {file} /run/haproxy")).expect("a link");
-        let said = text(&stage.run("standfast", &["check", PATH]).stdout);
-        assert_eq!(said.contains("daemon by the path /run/haproxy"), is_named, "{said}");
+        let report = text(&stage.run("standfast", &["check", PATH]).stdout);
+        assert_eq!(report.contains("daemon by the path /run/haproxy"), is_named, "{report}");
     }
 }
 
@@ -500,8 +502,8 @@ fn expired(stage: &mut Stage) {
         openssl ca -config ca.cnf -md sha256 -keyfile next.key -cert next.crt -gencrl -crlexts key -crldays 9 >>keys.crl
         cat old.crt ca.key >ended.pem; cat old.crt new.crt >both.crt
         for age in old new; do cat own.crt $age.crt own.key >$age.pem; done";
-    stage.lab.node(1).feed(&["sh"], script).expect("openssl");
-    for (chain, list, more, told) in [
+    stage.lab.node(1).run_with_input(&["sh"], script).expect("openssl");
+    for (chain, list, more, expected) in [
         ("new", "new", "", [false, false]),
         ("old", "new", "", [true, false]),
         ("new", "old", "", [false, true]),
@@ -512,18 +514,18 @@ fn expired(stage: &mut Stage) {
     ] {
         let clients =
             format!("verify required ca-file /run/new.crt crl-file /run/{list}.crl {more}");
-        let said = with_proxy(
+        let report = with_proxy(
             stage,
             &format!("listen web\n bind :443 ssl crt /run/{chain}.pem {clients}\n"),
         );
         assert_eq!(
-            ["chain-expired", "revocation-list-expired"].map(|it| said.contains(it)),
-            told,
-            "{said}"
+            ["chain-expired", "revocation-list-expired"].map(|it| report.contains(it)),
+            expected,
+            "{report}"
         );
     }
     // The CA has a new key, `next`.
-    for (files, told) in [
+    for (files, expected) in [
         ("ca-file /run/next.crt crl-file /run/keys.crl", [false, false]),
         ("ca-file /run/next.crt ca-verify-file /run/new.crt crl-file /run/keys.crl", [true, false]),
         ("ca-file /run/next.crt crl-file /run/new.crl", [false, true]),
@@ -531,46 +533,50 @@ fn expired(stage: &mut Stage) {
     ] {
         let config =
             format!("listen web\n bind :443 ssl crt /run/new.pem verify required {files}\n");
-        let said = with_proxy(stage, &config);
-        assert_eq!(["list-expired", "list-missing"].map(|it| said.contains(it)), told, "{said}");
+        let report = with_proxy(stage, &config);
+        assert_eq!(
+            ["list-expired", "list-missing"].map(|it| report.contains(it)),
+            expected,
+            "{report}"
+        );
     }
-    for (verify, told) in [("required", true), ("none", false)] {
+    for (verify, expected) in [("required", true), ("none", false)] {
         let server = format!("ssl verify {verify} ca-file /run/new.crt crl-file /run/old.crl");
-        let said =
+        let report =
             with_proxy(stage, &format!("listen web\n bind :80\n server a 127.0.0.1:1 {server}\n"));
-        assert_eq!(said.contains("revocation-list-expired"), told, "{said}");
+        assert_eq!(report.contains("revocation-list-expired"), expected, "{report}");
     }
-    for (line, told) in [
+    for (line, expected) in [
         ("server a 127.0.0.1:1 ssl ca-file /run/old.crt", [true, false]),
         ("server a 127.0.0.1:1 ssl ca-file /run/old.crt verify none", [false, false]),
         ("server a 127.0.0.1:1 ca-file /run/old.crt crt /run/ended.pem", [false, false]),
         ("server a 127.0.0.1:1 ssl ca-file /run/both.crt crt /run/ended.pem", [false, true]),
         ("bind :443 ssl crt /run/new.pem verify required ca-file /run/old.crt", [true, false]),
     ] {
-        let said = with_proxy(stage, &format!("listen web\n bind :80\n {line}\n"));
+        let report = with_proxy(stage, &format!("listen web\n bind :80\n {line}\n"));
         assert_eq!(
-            ["authority-expired", "certificate-expired"].map(|it| said.contains(it)),
-            told,
-            "{said}"
+            ["authority-expired", "certificate-expired"].map(|it| report.contains(it)),
+            expected,
+            "{report}"
         );
     }
     let config = "listen web\n bind :443 ssl crt /run/new.pem verify required ca-file /run/new.crt crl-file /run/old.crl\n";
     stage.write("/run/h.cfg", config);
-    let proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    let proxy = ChildGuard(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
     wait_serving(stage, &proxy, "web");
-    let is_told = || with_proxy(stage, config).contains("revocation-list-not-loaded");
-    assert!(!is_told());
+    let is_reported = || with_proxy(stage, config).contains("revocation-list-not-loaded");
+    assert!(!is_reported());
     stage.lab.node(1).command("cp /run/new.crl /run/old.crl").expect("a new list");
-    until("the proxy has the old one", is_told);
+    until("doctor reports the stale list", is_reported);
 }
 
 fn healthy(stage: &mut Stage) {
     assert!(errors(stage).is_empty());
     let output = stage.run("standfast", &["doctor", PATH]);
-    let said = crate::stage::text(&output.stdout);
-    assert!(said.contains("passed: ") && said.contains("firewall"), "{said}");
+    let report = crate::stage::text(&output.stdout);
+    assert!(report.contains("passed: ") && report.contains("firewall"), "{report}");
     // What could not be checked is not reported as passed.
     stage.write("/run/h.cfg", "global\n nonsense\n");
-    let said = crate::stage::text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
-    assert!(said.contains("not checked: certificates"), "{said}");
+    let report = crate::stage::text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
+    assert!(report.contains("not checked: certificates"), "{report}");
 }

@@ -76,19 +76,19 @@ fn certificate(cluster: &Cluster) -> String {
 
 /// Waits until an output has this text. On a busy machine, one comparison may miss a node that responds late.
 #[track_caller]
-fn shows(text: &str, output: impl Fn() -> String) {
+fn wait_for_text(text: &str, output: impl Fn() -> String) {
     eventually(text, LIMIT, || contains(output(), text));
 }
 
 /// The body of a response of lb1's API.
 fn get(pair: &Cluster, target: &str) -> String {
-    let stream = UnixStream::connect(pair.node(1).outside(SOCKET)).expect("the API");
+    let stream = UnixStream::connect(pair.node(1).outer_path(SOCKET)).expect("the API");
     let (status, body) = exchange(stream, &request("GET", target, ""));
     assert_eq!(status, 200, "{target}: {body}");
     body
 }
 
-pub(crate) fn play() -> Result<(), LabError> {
+pub(crate) fn run() -> Result<(), LabError> {
     let ours = standfast();
     let mut pair = Cluster::build(2, &[&ours], false)?;
     let pem = certificate(&pair);
@@ -101,8 +101,8 @@ pub(crate) fn play() -> Result<(), LabError> {
     let vip = Ipv4Addr::new(198, 51, 100, 100);
     pair.wait_holder(1, vip.into(), Duration::ZERO)?;
     let (lb2, lb2_proxy) = (pair.node(2), pair.program(2, "haproxy")?);
-    let on_lb1 = |arguments: &str| pair.run(1, arguments).expect("it ends").text;
-    let check = |text: &str| shows(text, || on_lb1("status --check"));
+    let on_lb1 = |arguments: &str| pair.run(1, arguments).expect("the command exits").text;
+    let check = |text: &str| wait_for_text(text, || on_lb1("status --check"));
     let admin = |command: &str| lb2.shell(&format!("echo '{command}' | socat - /run/admin.sock"));
     check(HEALTHY);
 
@@ -112,16 +112,16 @@ pub(crate) fn play() -> Result<(), LabError> {
     lb2_proxy.reload();
     check("CRITICAL: lb2: haproxy.cfg differs from lb1: backend app\n");
     for command in ["status", "status --json", "doctor"] {
-        shows("haproxy.cfg differs from lb1", || on_lb1(command));
+        wait_for_text("haproxy.cfg differs from lb1", || on_lb1(command));
     }
-    shows("haproxy.cfg differs from lb1", || get(&pair, "/"));
+    wait_for_text("haproxy.cfg differs from lb1", || get(&pair, "/"));
     let metric = r#"standfast_drift{node="lb2",kind="other-configuration"} 1"#;
-    shows(metric, || get(&pair, "/metrics"));
+    wait_for_text(metric, || get(&pair, "/metrics"));
     assert_eq!(on_lb1("status --check --health").trim(), HEALTHY);
     for target in ["/v1/node", "/v1/nodes", "/v1/status"] {
         Description::read().check("GET", target, 200, &get(&pair, target));
     }
-    let lock = File::create(lb2.outside("/run/standfast/apply.lock")).expect("a file");
+    let lock = File::create(lb2.outer_path("/run/standfast/apply.lock")).expect("a file");
     lock.lock().expect("the lock of an apply");
     check(HEALTHY);
     drop(lock);
@@ -167,7 +167,7 @@ pub(crate) fn play() -> Result<(), LabError> {
     lb2_proxy.stop(LIMIT);
     check("the standby could not serve: its proxy is not running");
     check("peers pair: the link to peer lb2 is down");
-    shows(r#"standfast_peer_up{peers="pair",peer="lb2"} 0"#, || get(&pair, "/metrics"));
+    wait_for_text(r#"standfast_peer_up{peers="pair",peer="lb2"} 0"#, || get(&pair, "/metrics"));
     pair.program(2, "keepalived")?.stop(LIMIT);
     check("the node's API is unreachable");
     Ok(())

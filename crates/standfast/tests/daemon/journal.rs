@@ -9,23 +9,23 @@ use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::stage::{
-    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, slow_config, text, until, until_has,
+    CONFIG, CONFIG_PATH, ChildGuard, LIMIT, Stage, deny, send, slow_config, text, until, until_has,
     wait_gone,
 };
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_life_is_told_when_no_daemon_runs", life),
+    ("timeline_is_available_after_the_daemon_stops", full_run),
     ("two_nodes_have_one_timeline", nodes),
-    ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
-    ("a_webhook_gets_what_happened_while_it_was_away", webhook),
+    ("next_daemon_records_that_the_previous_one_was_killed", killed),
+    ("webhook_receives_events_from_its_downtime", webhook),
     ("the_daemon_posts_the_events_of_commands", |stage| commands(stage, true)),
     ("a_proxy_without_a_daemon_posts_the_events_of_commands", |stage| commands(stage, false)),
-    ("webhooks_and_mail_that_got_no_thread_are_tried_again", late_alerts),
+    ("webhooks_and_mail_that_got_no_thread_are_retried", late_alerts),
     ("files_of_a_later_format_version_are_reported_and_unchanged", later_format),
-    ("a_journal_that_got_no_thread_is_tried_again", late_journal),
-    ("a_proxy_and_its_successor_count_together", succession),
-    ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
-    ("a_server_of_a_proxy_is_named_with_its_backend_before_its_first_event", uneventful),
+    ("a_journal_that_got_no_thread_is_retried", late_journal),
+    ("a_proxy_and_its_successor_share_event_numbers", succession),
+    ("the_proxy_calls_the_active_webhooks_of_the_daemon", active_webhooks),
+    ("a_server_of_a_proxy_is_named_with_its_backend_before_its_first_event", server_without_events),
 ];
 
 /// The journal of the failover role.
@@ -36,7 +36,7 @@ fn named(name: &str, config: &str) -> String {
 }
 
 /// The output of a command that succeeds.
-fn told(stage: &Stage, words: &[&str]) -> String {
+fn run_ok(stage: &Stage, words: &[&str]) -> String {
     let output = stage.run("standfast", words);
     assert!(output.status.success(), "{words:?}: {}{}", text(&output.stdout), text(&output.stderr));
     text(&output.stdout)
@@ -50,12 +50,14 @@ pub(crate) fn in_order(text: &str, parts: &[&str]) {
     let mut rest = whole.as_str();
     for part in parts {
         let found = rest.split_once(plain(part).as_str());
-        let Some((_, after)) = found else { panic!("no {part:?} in time in\n{text}") };
+        let Some((_, after)) = found else {
+            panic!("{part:?} is missing or out of order in\n{text}")
+        };
         rest = after;
     }
 }
 
-fn life(stage: &mut Stage) {
+fn full_run(stage: &mut Stage) {
     stage.start(&named("lb1", CONFIG));
     // The journal is written a moment after the transition.
     let replay = || text(&stage.run("standfast", &["replay"]).stdout);
@@ -68,7 +70,7 @@ fn life(stage: &mut Stage) {
     let since = stage.reload(&named("lb1", &CONFIG.replace("priority 200", "priority 201")));
     stage.wait_line_since("Reload complete", since);
     assert_eq!(stage.stop(), 0);
-    let all = told(stage, &["timeline"]);
+    let all = run_ok(stage, &["timeline"]);
     in_order(
         &all,
         &[
@@ -83,13 +85,13 @@ fn life(stage: &mut Stage) {
             "has stopped",
         ],
     );
-    let lines = told(stage, &["timeline", "--json"]);
+    let lines = run_ok(stage, &["timeline", "--json"]);
     for line in lines.lines() {
         let entry: serde_json::Value = serde_json::from_str(line).expect("JSON");
         assert_eq!((&entry["node"], &entry["role"]), (&"lb1".into(), &"failover".into()));
     }
-    assert!(!told(stage, &["timeline", "--instance", "B"]).contains("MASTER"));
-    let again = told(stage, &["replay"]);
+    assert!(!run_ok(stage, &["timeline", "--instance", "B"]).contains("MASTER"));
+    let again = run_ok(stage, &["replay"]);
     in_order(
         &again,
         &[
@@ -108,7 +110,7 @@ fn nodes(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     until_has("\"to\":\"MASTER\"", || stage.lab.read(2, JOURNAL));
     stage.write("/run/lb2.journal", &stage.lab.read(2, JOURNAL));
-    let all = told(stage, &["timeline", "--with", "/run/lb2.journal"]);
+    let all = run_ok(stage, &["timeline", "--with", "/run/lb2.journal"]);
     in_order(
         &all,
         &["lb1: the failover role is stopping", "lb2: A BACKUP → MASTER because the master"],
@@ -127,7 +129,7 @@ fn killed(stage: &mut Stage) {
     wait_gone(role);
     stage.start(CONFIG);
     assert_eq!(stage.stop(), 0);
-    let all = told(stage, &["timeline"]);
+    let all = run_ok(stage, &["timeline"]);
     // Both runs may be grouped into one incident.
     in_order(&all, &["killed before it could stop: nothing was written after"]);
     in_order(&all, &["BACKUP → MASTER"]);
@@ -171,7 +173,7 @@ fn commands(stage: &mut Stage, has_daemon: bool) {
         let mut entry = all.find(|it| it["event"]["kind"] == kind).expect("an event");
         (entry["role"].take(), entry["event"]["message"].take())
     };
-    let expect_order =
+    let expect_command =
         |role: &str, message: &str| assert_eq!(next("order"), (role.into(), message.into()));
     // The daemon and the proxy could both deliver, but only one does.
     let words = ["-W", "-f", "/run/haproxy.cfg", "--keepalived-conf", CONFIG_PATH];
@@ -179,22 +181,22 @@ fn commands(stage: &mut Stage, has_daemon: bool) {
         stage.start(&format!("{global}{CONFIG}"));
         next("started");
     }
-    let _proxy = Reaped(stage.spawn("haproxy", &words, &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &words, &[]));
     next("started");
     until("the servers are listed", || {
         stage.run("standfast", &["server", "list"]).status.success()
     });
 
-    told(stage, &["server", "disable", "web/a"]);
-    expect_order("overrides", "command: disable web/a");
+    run_ok(stage, &["server", "disable", "web/a"]);
+    expect_command("overrides", "command: disable web/a");
     stage.write("/run/lib/haproxy.cfg", &format!("{PROXY} maxconn 50\n"));
-    told(stage, &["apply", "/run/lib/haproxy.cfg", "--yes", "--watch", "0"]);
-    expect_order("apply", "command: apply of version 1 (/run/haproxy.cfg)");
+    run_ok(stage, &["apply", "/run/lib/haproxy.cfg", "--yes", "--watch", "0"]);
+    expect_command("apply", "command: apply of version 1 (/run/haproxy.cfg)");
     // The numbers of a deleted journal start again.
-    std::fs::remove_file(stage.lab.node(1).outside("/run/lib/overrides.journal"))
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/lib/overrides.journal"))
         .expect("a journal");
-    told(stage, &["server", "enable", "web/a"]);
-    expect_order("overrides", "command: enable web/a");
+    run_ok(stage, &["server", "enable", "web/a"]);
+    expect_command("overrides", "command: enable web/a");
 }
 
 fn later_format(stage: &mut Stage) {
@@ -212,7 +214,7 @@ fn later_format(stage: &mut Stage) {
         stage.wait_line(&message);
         while events.recv_timeout(LIMIT).expect("an event")["event"]["to"] != "MASTER" {}
         if path == JOURNAL {
-            in_order(&told(stage, &["timeline"]), &["Events are missing from", &message]);
+            in_order(&run_ok(stage, &["timeline"]), &["Events are missing from", &message]);
             let offline = stage.run("standfast", &["timeline", JOURNAL]);
             assert!(!offline.status.success());
             in_order(&text(&offline.stderr), &[&message]);
@@ -262,7 +264,7 @@ fn late_alerts(stage: &mut Stage) {
 
 /// Starts a webhook receiver, and returns the signed events that it gets.
 fn receive(stage: &Stage, port: u16) -> Receiver<serde_json::Value> {
-    let (tell, events) = channel();
+    let (sender, events) = channel();
     stage.lab.node(1).run(move || {
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
         std::thread::spawn(move || {
@@ -280,7 +282,7 @@ fn receive(stage: &Stage, port: u16) -> Receiver<serde_json::Value> {
                 reader.read_exact(&mut body).expect("the body");
                 let _ = reader.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n");
                 let event: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
-                if !is_signed || tell.send(event).is_err() {
+                if !is_signed || sender.send(event).is_err() {
                     return;
                 }
             }
@@ -290,10 +292,10 @@ fn receive(stage: &Stage, port: u16) -> Receiver<serde_json::Value> {
 }
 
 /// Starts a proxy with a master.
-fn start_proxy(stage: &Stage, more: &[&str]) -> Reaped {
+fn start_proxy(stage: &Stage, more: &[&str]) -> ChildGuard {
     stage.write("/run/haproxy.cfg", "global\n nbthread 1\nlisten web\n bind :80\n");
     let words = [&["-W", "-f", "/run/haproxy.cfg"], more].concat();
-    Reaped(stage.spawn("haproxy", &words, &[]))
+    ChildGuard(stage.spawn("haproxy", &words, &[]))
 }
 
 /// The proxy's journal, once it has `count` events of this kind.
@@ -317,7 +319,7 @@ fn succession(stage: &mut Stage) {
     assert_eq!(numbers, (1..=all.len() as u64).collect::<Vec<_>>());
 }
 
-fn followed(stage: &mut Stage) {
+fn active_webhooks(stage: &mut Stage) {
     let config = |port| {
         let hook = format!("webhook http://127.0.0.1:{port}/\n webhook_secret /run/secret");
         format!("global_defs {{\n {hook}\n}}\n{CONFIG}")
@@ -332,7 +334,7 @@ fn followed(stage: &mut Stage) {
     let proxy = start_proxy(stage, &["--keepalived-conf", CONFIG_PATH]);
     assert_eq!(next_of_proxy(&old), "started");
     stage.write(CONFIG_PATH, &config(8002));
-    told(stage, &["reload"]);
+    run_ok(stage, &["reload"]);
     // A change that has not been reloaded has no effect.
     stage.write(CONFIG_PATH, &config(8003));
     send(proxy.0.id().cast_signed(), Signal::SIGTERM);
@@ -340,11 +342,11 @@ fn followed(stage: &mut Stage) {
     assert!(old.try_iter().all(|it| it["role"] != "proxy"));
 }
 
-fn uneventful(stage: &mut Stage) {
+fn server_without_events(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.write("/run/haproxy.cfg", "listen web\n bind :80\n server a 127.0.0.1:81\n");
-    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let is_known = |name| stage.run("standfast", &["events", name]).status.success();
-    until("it is known", || is_known("web/a"));
+    until("the server is known", || is_known("web/a"));
     assert!(!is_known("web/b") && !is_known("other/a"));
 }

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::stage::{
-    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, until, until_has, wait_gone,
+    CONFIG, CONFIG_PATH, ChildGuard, LIMIT, Stage, VIP, send, text, until, until_has, wait_gone,
 };
 
 pub(crate) const TESTS: &[Test] = &[
@@ -17,37 +17,37 @@ pub(crate) const TESTS: &[Test] = &[
     ("interrupt_stops_too", interrupt),
     ("a_new_master_logs_its_announcements_once", announcements),
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
-    ("a_second_daemon_is_told_and_ends_with_0", already_running),
-    ("one_pid_file_for_two_processes_is_no_other_daemon", shared_pid_file),
+    ("second_daemon_reports_the_first_and_exits_with_0", already_running),
+    ("one_pid_file_for_two_processes_is_not_another_daemon", shared_pid_file),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("a_reload_follows_a_start_into_the_background", background_reload),
-    ("every_script_gets_stop_once_and_before_the_addresses_go", releasing_scripts),
+    ("every_script_gets_stop_once_and_before_the_addresses_are_removed", releasing_scripts),
     ("the_resignation_waits_for_notify_stop", awaited_script),
     ("no_script_of_another_state_follows_notify_stop", last_script),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
-    ("a_full_disk_keeps_no_address_away", full_disk),
+    ("full_disk_does_not_prevent_becoming_master", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),
-    ("in_the_background_it_returns_when_ready", background),
-    ("in_the_background_failures_are_told", background_failures),
-    ("what_keepalived_does_not_start_does_not_start", fatal_starts),
+    ("background_start_returns_when_ready", background),
+    ("background_start_reports_failures", background_failures),
+    ("errors_that_stop_keepalived_are_fatal", fatal_starts),
     ("an_instance_without_a_name_is_left_out", nameless),
     ("a_missing_permission_has_its_status", no_permission),
     ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
-    ("a_check_whose_user_cannot_be_taken_keeps_no_address_away", other_user),
+    ("check_with_an_unusable_user_does_not_prevent_becoming_master", other_user),
     ("an_upgrade_replaces_a_console_that_may_not_be_killed", no_kill),
     ("the_socket_stays_if_it_cannot_be_given_to_the_group", no_chown),
-    ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
+    ("an_interface_that_is_missing_is_used_once_it_appears", missing_interface),
     ("an_interface_back_from_another_namespace_leaves_arp_to_its_vmac", returned_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
-    ("lines_for_this_machine_count_after_it_was_renamed", renamed_machine),
+    ("conditional_lines_still_apply_after_a_hostname_change", renamed_machine),
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
-    ("signals_are_heard_during_the_startup_script", startup_signals),
+    ("signals_are_handled_during_the_startup_script", startup_signals),
     ("processes_have_the_names_that_scripts_look_for", process_names),
     ("a_link_with_a_name_of_its_own_starts_the_daemon", linked_name),
     ("stale_pid_files_may_name_the_command_that_starts_it", pid_of_launcher),
     ("a_stale_reload_file_is_removed", stale_reload_file),
     ("the_process_of_the_vrrp_pid_file_shows_the_options", options_of_role),
-    ("the_service_manager_is_told", service_manager),
+    ("the_service_manager_is_notified", service_manager),
     ("an_empty_file_runs_idle", empty_file),
     ("a_network_namespace_by_name", network_namespace),
     ("the_first_process_of_a_container_reaps_orphans", first_process),
@@ -140,7 +140,7 @@ fn start_during_stop(stage: &mut Stage) {
     stage.daemon().signal(Signal::SIGTERM);
     stage.wait_no_vip();
     stage.write(CONFIG_PATH, CONFIG);
-    let _next = Reaped(stage.spawn("keepalived", &["-n", "-G", "-f", CONFIG_PATH], &[]));
+    let _next = ChildGuard(stage.spawn("keepalived", &["-n", "-G", "-f", CONFIG_PATH], &[]));
     assert_eq!(stage.exit_status(), 0);
     until("the next daemon has the address", || stage.lab.holds(1, VIP));
 }
@@ -171,7 +171,7 @@ fn awaited_script(stage: &mut Stage) {
     let since = stage.lab.now();
     assert_eq!(stage.stop(), 0);
     let resignation = stage.lab.wait_advert(1, since, LIMIT, |it| it.priority == 0);
-    let waited = resignation.expect("it resigns").0.saturating_sub(since);
+    let waited = resignation.expect("a priority 0 advert").0.saturating_sub(since);
     assert!(waited.as_millis() >= 500, "{waited:?}");
 }
 
@@ -216,8 +216,9 @@ fn full_disk(stage: &mut Stage) {
 
 fn instance_files(stage: &mut Stage) {
     stage.start(&format!("instance blue\nglobal_defs {{\n umask 077\n}}\n{CONFIG}"));
-    let directory = stage.lab.node(1).outside("/run/keepalived").metadata().expect("it is there");
-    assert_eq!(directory.mode() & 0o777, 0o755, "everybody may read pid files");
+    let directory =
+        stage.lab.node(1).outer_path("/run/keepalived").metadata().expect("an existing file");
+    assert_eq!(directory.mode() & 0o777, 0o755, "pid files are world-readable");
     assert_eq!(stage.wait_pid("/run/keepalived/keepalived_blue.pid"), stage.daemon().pid());
     assert_eq!(stage.wait_pid("/run/keepalived/vrrp_blue.pid"), stage.wait_role(None));
     assert!(!stage.exists("/run/keepalived.pid"));
@@ -237,7 +238,7 @@ fn background(stage: &mut Stage) {
     let output = stage.run("keepalived", &arguments);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let pid = stage.wait_pid("/run/keepalived.pid");
-    let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).expect("it runs");
+    let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).expect("a running process");
     assert_eq!(directory, std::path::Path::new("/"));
     stage.wait_vip();
     send(pid, Signal::SIGHUP);
@@ -254,7 +255,7 @@ fn background_reload(stage: &mut Stage) {
     let first = "global_defs {\n script_user root\n startup_script /run/up.sh\n}\n";
     stage.write(CONFIG_PATH, &format!("{first}{}", CONFIG.replace("instance A", "instance OLD")));
     let arguments = ["-f", CONFIG_PATH, "--log-file=k.log", "-G"];
-    let foreground = Reaped(stage.spawn("keepalived", &arguments, &[]));
+    let foreground = ChildGuard(stage.spawn("keepalived", &arguments, &[]));
     stage.wait_pid("/run/up.pid");
     stage.write(CONFIG_PATH, CONFIG);
     send(foreground.0.id().cast_signed(), Signal::SIGHUP);
@@ -285,10 +286,10 @@ fn fatal_starts(stage: &mut Stage) {
         (&CONFIG.replace("virtual_router_id 51", ""), "vrrp_instance A cannot be used"),
         (&CONFIG.replace("priority 200", "priority"), "priority"),
     ];
-    for (config, complaint) in cases {
+    for (config, message) in cases {
         stage.launch(config, &[]);
         assert_eq!(stage.exit_status(), 2, "{config}");
-        stage.wait_line(complaint);
+        stage.wait_line(message);
         stage.wait_line("Stopped");
         assert!(!stage.exists("/run/keepalived.pid"));
     }
@@ -306,23 +307,23 @@ fn nameless(stage: &mut Stage) {
 fn no_permission(stage: &mut Stage) {
     stage.write(CONFIG_PATH, CONFIG);
     let command = "exec setpriv --bounding-set=-net_admin,-net_raw --inh-caps=-net_admin,-net_raw \
-                   /run/lab/keepalived -n -l -G -f /run/keepalived.conf 2>/run/said";
+                   /run/lab/keepalived -n -l -G -f /run/keepalived.conf 2>/run/stderr";
     let output = stage.shell(&format!("({command}); echo $?"));
-    assert_eq!(output.trim(), "4", "{}", stage.lab.read(1, "/run/said"));
-    assert!(stage.lab.read(1, "/run/said").contains("CAP_NET_ADMIN"));
+    assert_eq!(output.trim(), "4", "{}", stage.lab.read(1, "/run/stderr"));
+    assert!(stage.lab.read(1, "/run/stderr").contains("CAP_NET_ADMIN"));
 }
 
 /// Starts the daemon with these options of `setpriv`.
-fn confined(stage: &Stage, options: &str, config: &str) -> Reaped {
+fn confined(stage: &Stage, options: &str, config: &str) -> ChildGuard {
     stage.write(CONFIG_PATH, config);
     let line = format!(
         "chmod a+rwx /run; chmod a+r {CONFIG_PATH}; \
-         exec setpriv {options} /run/lab/keepalived -n -l -f {CONFIG_PATH} 2>/run/said"
+         exec setpriv {options} /run/lab/keepalived -n -l -f {CONFIG_PATH} 2>/run/stderr"
     );
     let daemon = stage.lab.node(1).run(move || {
         Command::new("sh").args(["-c", &line]).env("STATE_DIRECTORY", lab::daemon::STATE).spawn()
     });
-    Reaped(daemon.expect("a process"))
+    ChildGuard(daemon.expect("a process"))
 }
 
 fn capabilities(stage: &mut Stage) {
@@ -340,9 +341,10 @@ fn capabilities(stage: &mut Stage) {
             format!("notify_master \"/bin/sh -c 'grep CapEff /proc/self/status >/run/{name}'\"");
         let config = CONFIG.replace("priority", &format!("{script} {runner}\n priority"));
         let mut daemon = confined(stage, options, &config);
-        let told = || Some(stage.lab.read(1, &format!("/run/{name}"))).filter(|it| !it.is_empty());
-        let told = wait_until(LIMIT, told).unwrap_or_else(|| stage.lab.read(1, "/run/said"));
-        assert!(told.contains(expected), "{name}: {told}");
+        let written =
+            || Some(stage.lab.read(1, &format!("/run/{name}"))).filter(|it| !it.is_empty());
+        let output = wait_until(LIMIT, written).unwrap_or_else(|| stage.lab.read(1, "/run/stderr"));
+        assert!(output.contains(expected), "{name}: {output}");
         send(daemon.0.id().cast_signed(), Signal::SIGTERM);
         until("the daemon ends", || daemon.0.try_wait().ok().flatten());
     }
@@ -355,22 +357,22 @@ fn other_user(stage: &mut Stage) {
     );
     let _daemon = confined(stage, "--bounding-set=-all,+net_admin,+net_raw", &config);
     stage.wait_vip();
-    until_has("the daemon may not switch to user nobody", || stage.lab.read(1, "/run/said"));
+    until_has("the daemon may not switch to user nobody", || stage.lab.read(1, "/run/stderr"));
 }
 
 fn no_kill(stage: &mut Stage) {
     let _daemon = confined(stage, "--bounding-set=-kill", CONFIG);
     stage.wait_vip();
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
-    assert_eq!(stage.ask(&["status"])["daemon"]["config_generation"], 2);
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(stage.query(&["status"])["daemon"]["config_generation"], 2);
 }
 
 fn no_chown(stage: &mut Stage) {
     let config = format!("global_defs {{\n api_group nogroup\n}}\n{CONFIG}");
     let _daemon = confined(stage, "--bounding-set=-chown", &config);
     stage.wait_vip();
-    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "MASTER");
+    assert_eq!(stage.query(&["status"])["instances"][0]["state"], "MASTER");
 }
 
 fn missing_interface(stage: &mut Stage) {
@@ -422,20 +424,23 @@ fn restarted_network(stage: &mut Stage) {
 
 fn scripts(stage: &mut Stage) {
     // A notify script that the startup script installs is run for the first state.
-    stage.write("/run/up.sh", "#!/bin/sh\necho up >> /run/told\nmv /run/kept.sh /run/notify.sh\n");
+    stage.write(
+        "/run/up.sh",
+        "#!/bin/sh\necho up >> /run/notified\nmv /run/kept.sh /run/notify.sh\n",
+    );
     stage.write("/run/kept.sh", "#!/bin/sh\necho $3 >> /run/states\n");
-    stage.write("/run/down.sh", "#!/bin/sh\necho down >> /run/told\nexec sleep 1000\n");
+    stage.write("/run/down.sh", "#!/bin/sh\necho down >> /run/notified\nexec sleep 1000\n");
     let config = format!(
         "global_defs {{\n script_user root\n startup_script /run/up.sh\n shutdown_script \
          /run/down.sh\n shutdown_script_timeout 1\n}}\n{CONFIG}"
     );
     stage.start(&config.replace("virtual_router_id", "notify /run/notify.sh\n virtual_router_id"));
-    assert_eq!(stage.lab.read(1, "/run/told"), "up\n");
+    assert_eq!(stage.lab.read(1, "/run/notified"), "up\n");
     // Scripts do not wait for each other.
     let states = || stage.lab.read(1, "/run/states");
     until("notify has run", || states().lines().count() == 2);
     assert_eq!(stage.stop(), 0);
-    assert_eq!(stage.lab.read(1, "/run/told"), "up\ndown\n");
+    assert_eq!(stage.lab.read(1, "/run/notified"), "up\ndown\n");
     let orders = ["BACKUP\nMASTER\nSTOP\n", "MASTER\nBACKUP\nSTOP\n"];
     assert!(orders.contains(&states().as_str()), "{}", states());
     stage.wait_line("shutdown_script");
@@ -455,7 +460,7 @@ fn startup_signals(stage: &mut Stage) {
     wait_gone(script);
     assert!(!stage.exists("/run/keepalived.pid"));
 
-    std::fs::remove_file(stage.lab.node(1).outside("/run/up.pid")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/up.pid")).expect("an existing file");
     stage.launch(&config, &[]);
     stage.wait_pid("/run/up.pid");
     stage.daemon().reload();
@@ -475,7 +480,7 @@ fn startup_signals(stage: &mut Stage) {
     };
     assert!(wait_until(LIMIT, has_read).is_some());
     send(pid.cast_signed(), Signal::SIGHUP);
-    until_has("Reload complete", || stage.lab.read(1, "/run/said"));
+    until_has("Reload complete", || stage.lab.read(1, "/run/stderr"));
 }
 
 fn process_names(stage: &mut Stage) {
@@ -495,11 +500,11 @@ fn process_names(stage: &mut Stage) {
 }
 
 fn linked_name(stage: &mut Stage) {
-    let link = stage.lab.node(1).outside("/run/lab/keepalived_b");
+    let link = stage.lab.node(1).outer_path("/run/lab/keepalived_b");
     std::os::unix::fs::symlink("keepalived", link).expect("a link");
     stage.write(CONFIG_PATH, CONFIG);
     let _child =
-        Reaped(stage.spawn("keepalived_b", &["--dont-fork", "-G", "-f", CONFIG_PATH], &[]));
+        ChildGuard(stage.spawn("keepalived_b", &["--dont-fork", "-G", "-f", CONFIG_PATH], &[]));
     stage.wait_vip();
     for pid in ["/run/keepalived.pid", "/run/vrrp.pid"].map(|file| stage.wait_pid(file)) {
         let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("a process");
@@ -515,8 +520,8 @@ fn options_of_role(stage: &mut Stage) {
 }
 
 fn service_manager(stage: &mut Stage) {
-    let socket = UnixDatagram::bind(stage.lab.node(1).outside("/run/notify")).expect("a socket");
-    socket.set_read_timeout(Some(LIMIT)).expect("a time-out");
+    let socket = UnixDatagram::bind(stage.lab.node(1).outer_path("/run/notify")).expect("a socket");
+    socket.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let wait = |wanted: &str| {
         let mut buffer = [0; 4096];
         // The daemon sends far fewer messages than this.
@@ -532,18 +537,18 @@ fn service_manager(stage: &mut Stage) {
         }
         panic!("no {wanted}");
     };
-    stage.write("/run/tell.sh", "#!/bin/sh\necho \"$1$NOTIFY_SOCKET\" >> /run/told\n");
-    let global = "global_defs {\n script_user root\n startup_script \"/run/tell.sh up\"\n}\n";
-    let notify = "notify_master \"/run/tell.sh master\"\n virtual_router_id";
+    stage.write("/run/notify.sh", "#!/bin/sh\necho \"$1$NOTIFY_SOCKET\" >> /run/notified\n");
+    let global = "global_defs {\n script_user root\n startup_script \"/run/notify.sh up\"\n}\n";
+    let notify = "notify_master \"/run/notify.sh master\"\n virtual_router_id";
     stage.write(CONFIG_PATH, &(global.to_owned() + &CONFIG.replace("virtual_router_id", notify)));
     let arguments = ["--dont-fork", "-G", "-f", CONFIG_PATH];
     let child = stage.spawn("keepalived", &arguments, &[("NOTIFY_SOCKET", "/run/notify")]);
-    let mut child = Reaped(child);
+    let mut child = ChildGuard(child);
     let pid = i32::try_from(child.0.id()).expect("a process id");
     wait("READY=1");
     // Scripts do not inherit `NOTIFY_SOCKET`.
-    let told = || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() == 2);
-    assert_eq!(until("both scripts have run", told), "up\nmaster\n");
+    let calls = || Some(stage.lab.read(1, "/run/notified")).filter(|it| it.lines().count() == 2);
+    assert_eq!(until("both scripts have run", calls), "up\nmaster\n");
     for config in [CONFIG, "vrrp_instance A {\n"] {
         // A refused reload also ends with READY=1.
         stage.write(CONFIG_PATH, config);
@@ -553,7 +558,7 @@ fn service_manager(stage: &mut Stage) {
     }
     send(pid, Signal::SIGTERM);
     wait("STOPPING=1");
-    let status = until("it ends", || child.0.try_wait().ok().flatten());
+    let status = until("the daemon exits", || child.0.try_wait().ok().flatten());
     assert_eq!(status.code(), Some(0));
 }
 
@@ -598,12 +603,16 @@ fn renamed_machine(stage: &mut Stage) {
          && echo second > /proc/sys/kernel/hostname",
         lab::daemon::STATE
     );
-    stage.lab.node(1).feed(&["unshare", "--uts", "sh", "-c", &start], "").expect("it starts");
+    stage
+        .lab
+        .node(1)
+        .run_with_input(&["unshare", "--uts", "sh", "-c", &start], "")
+        .expect("a started process");
     let daemon = stage.wait_pid("/run/keepalived.pid");
-    let priorities = [("reload", 2), ("upgrade", 3)].map(|(order, generation)| {
-        stage.run("standfast", &[order]);
+    let priorities = [("reload", 2), ("upgrade", 3)].map(|(command, generation)| {
+        stage.run("standfast", &[command]);
         wait_until(LIMIT, || {
-            let status = stage.try_ask(&["status"])?;
+            let status = stage.try_query(&["status"])?;
             let priority = status["instances"][0]["priority"]["effective"].as_u64();
             priority.filter(|_| status["daemon"]["config_generation"] == generation)
         })
@@ -642,7 +651,7 @@ fn first_process(stage: &mut Stage) {
             .env("STATE_DIRECTORY", lab::daemon::STATE)
             .spawn()
     });
-    let mut container = Reaped(container.expect("a process"));
+    let mut container = ChildGuard(container.expect("a process"));
     let children = |pid: u32| -> Vec<u32> {
         let all = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
         all.unwrap_or_default().split_whitespace().map(|pid| pid.parse().unwrap()).collect()

@@ -9,25 +9,25 @@ use crate::Test;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, until, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("an_outlasted_script_runs_again_as_the_reload_defines_it", outlasted_script),
-    ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
+    ("script_that_outlives_a_reload_is_rerun_with_the_new_definition", outlasted_script),
+    ("script_that_is_missing_at_a_reload_stays_tracked", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
     ("a_script_that_is_being_replaced_has_not_failed", replaced_script),
-    ("a_script_that_is_away_at_a_crash_has_not_failed", script_at_a_crash),
-    ("status_tells_of_a_script_that_may_not_be_executed", unrunnable_script),
+    ("a_script_that_is_missing_at_a_crash_has_not_failed", script_at_a_crash),
+    ("status_reports_a_script_that_may_not_be_executed", unrunnable_script),
     ("a_script_that_its_user_cannot_reach_has_not_failed", unreachable_script),
     ("a_script_that_is_removed_has_not_failed", removed_script),
     ("a_script_that_is_removed_and_renamed_has_not_failed", removed_and_renamed_script),
-    ("a_search_for_a_missing_script_is_no_reload", search_in_vain),
+    ("retrying_a_missing_script_does_not_reload", failed_retry),
     ("a_new_default_user_waits_for_a_reload", new_default_user),
     ("a_default_user_that_is_needed_is_found", needed_default_user),
-    ("a_key_that_is_away_at_a_reload_stays", key),
-    ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
+    ("a_key_that_is_missing_at_a_reload_stays", key),
+    ("a_key_that_is_missing_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
-    ("nobody_waits_for_what_hangs", hanging),
-    ("the_end_of_one_query_is_not_that_of_the_next", overlap),
-    ("a_role_takes_all_descriptors_that_it_may_have", descriptors),
-    ("the_table_of_descriptors_need_not_grow_for_clients", table),
+    ("hung_user_lookup_does_not_block_the_daemon", hanging),
+    ("exit_of_an_old_lookup_is_not_mistaken_for_the_new_one", overlap),
+    ("role_raises_its_descriptor_limit", descriptors),
+    ("descriptor_table_is_preallocated", table),
 ];
 
 const KEY: &str = "0123456789abcdef0123456789abcdef\n";
@@ -37,7 +37,7 @@ fn with_key(path: &str) -> String {
 }
 
 fn state(stage: &Stage) -> String {
-    stage.ask(&["status"])["instances"][0]["state"].to_string().to_lowercase()
+    stage.query(&["status"])["instances"][0]["state"].to_string().to_lowercase()
 }
 
 fn script(stage: &mut Stage) {
@@ -49,7 +49,7 @@ fn script(stage: &mut Stage) {
     );
     stage.launch(&config, &["-D"]);
     stage.wait_line("Entering FAULT STATE");
-    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/check.sh")).expect("an existing file");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("assuming that it is unchanged", since);
@@ -65,17 +65,17 @@ fn script(stage: &mut Stage) {
 
 fn written_script(stage: &mut Stage) {
     let open = |path: &Path| std::fs::OpenOptions::new().append(true).open(path).ok();
-    bears(stage, |path| until("it can be written", || open(path)));
+    assert_tolerates(stage, |path| until("the script can be opened for writing", || open(path)));
 }
 
 fn replaced_script(stage: &mut Stage) {
     // `install` leaves this mode until it has written the file.
-    bears(stage, |path| chmod(path, 0o600));
+    assert_tolerates(stage, |path| chmod(path, 0o600));
 }
 
 fn chmod(path: &Path, mode: u32) {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
-    std::fs::set_permissions(path, mode).expect("it is there");
+    std::fs::set_permissions(path, mode).expect("an existing file");
 }
 
 /// Waits until `status` says that the script `check` cannot be run, or until the node is fit.
@@ -98,8 +98,8 @@ fn unrunnable_script(stage: &mut Stage) {
 
 /// A hardening playbook may do this on all nodes at once.
 fn unreachable_script(stage: &mut Stage) {
-    let folder = stage.lab.node(1).outside("/run/checks");
-    std::fs::create_dir(&folder).expect("it is new");
+    let folder = stage.lab.node(1).outer_path("/run/checks");
+    std::fs::create_dir(&folder).expect("a new directory");
     chmod(&folder, 0o755);
     stage.write("/run/checks/check.sh", "#!/bin/sh\n");
     let script =
@@ -113,7 +113,7 @@ fn unreachable_script(stage: &mut Stage) {
 
 /// A playbook may rename the script, and reload only at its end.
 fn removed_script(stage: &mut Stage) {
-    std::fs::remove_file(start_with_checks(stage)).expect("it is there");
+    std::fs::remove_file(start_with_checks(stage)).expect("an existing file");
     wait_unrunnable(stage, true);
     assert_eq!(stage.removals(), 0);
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
@@ -129,7 +129,7 @@ fn removed_and_renamed_script(stage: &mut Stage) {
     };
     stage.write("/run/check.sh", "#!/bin/sh\n");
     stage.start(&config("former"));
-    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it is there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/check.sh")).expect("an existing file");
     let since = stage.reload(&config("check"));
     stage.wait_line_since("VRRP_Script(check) cannot be run", since);
     wait_unrunnable(stage, true);
@@ -138,7 +138,7 @@ fn removed_and_renamed_script(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn search_in_vain(stage: &mut Stage) {
+fn failed_retry(stage: &mut Stage) {
     // After its first run, the check has a different mode than the supervisor saw.
     stage.write("/run/check.sh", "#!/bin/sh\nchmod 700 $0\nexit 1\n");
     let head = "global_defs {\n script_user root\n enable_script_security\n}\n\
@@ -163,11 +163,11 @@ fn create_default_user(stage: &mut Stage, global: &str) {
     let user = "echo keepalived_script:x:65534:65534::/:/bin/sh >> /run/passwd";
     stage.write("/run/useradd.sh", &format!("#!/bin/sh\n{user}\n"));
     stage.lab.node(1).command("/run/useradd.sh").expect("a user");
-    stage.write("/run/told", "");
-    chmod(&stage.lab.node(1).outside("/run/told"), 0o666);
-    stage.write("/run/late.sh", "#!/bin/sh\nid -u > /run/told\n");
+    stage.write("/run/notified", "");
+    chmod(&stage.lab.node(1).outer_path("/run/notified"), 0o666);
+    stage.write("/run/late.sh", "#!/bin/sh\nid -u > /run/notified\n");
     let is_run = || {
-        let notices = stage.try_ask(&["status"]).ok_or("no response")?["notices"].to_string();
+        let notices = stage.try_query(&["status"]).ok_or("no response")?["notices"].to_string();
         satisfies(notices, |it| !it.contains("it is not run"))
     };
     until("the script is run again", is_run);
@@ -176,29 +176,29 @@ fn create_default_user(stage: &mut Stage, global: &str) {
 fn new_default_user(stage: &mut Stage) {
     create_default_user(stage, "");
     assert_eq!(stage.stop(), 0);
-    assert_eq!(stage.wait_pid("/run/told"), 0);
+    assert_eq!(stage.wait_pid("/run/notified"), 0);
 }
 
 fn needed_default_user(stage: &mut Stage) {
     create_default_user(stage, "script_user keepalived_script");
     assert_eq!(stage.stop(), 0);
-    assert_eq!(stage.wait_pid("/run/told"), 65_534);
+    assert_eq!(stage.wait_pid("/run/notified"), 65_534);
 }
 
 fn script_at_a_crash(stage: &mut Stage) {
     let path = start_with_checks(stage);
     let role = stage.wait_role(None);
-    std::fs::remove_file(path).expect("it is there");
+    std::fs::remove_file(path).expect("an existing file");
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
-    stays_for_three_runs(stage);
+    assert_stays_for_three_runs(stage);
     wait_unrunnable(stage, true);
 }
 
 /// Asserts that the address stays for three runs after `change` is applied to a check.
-fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
+fn assert_tolerates<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
     let _held = change(&start_with_checks(stage));
-    stays_for_three_runs(stage);
+    assert_stays_for_three_runs(stage);
 }
 
 /// Starts a MASTER with two checks: one whose path is returned, and one that counts its runs.
@@ -210,10 +210,10 @@ fn start_with_checks(stage: &mut Stage) -> PathBuf {
     });
     let tracks = "track_script {\n check\n count\n }\n priority";
     stage.start(&(scripts.concat() + &CONFIG.replace("priority", tracks)));
-    stage.lab.node(1).outside("/run/check.sh")
+    stage.lab.node(1).outer_path("/run/check.sh")
 }
 
-fn stays_for_three_runs(stage: &Stage) {
+fn assert_stays_for_three_runs(stage: &Stage) {
     let runs = || stage.lab.read(1, "/run/runs").len();
     let before = runs();
     until("three more runs", || runs() >= before + 3);
@@ -245,14 +245,14 @@ fn key(stage: &mut Stage) {
     stage.write("/run/key", KEY);
     let config = with_key("/run/key");
     stage.start(&config);
-    std::fs::remove_file(stage.lab.node(1).outside("/run/key")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/key")).expect("an existing file");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("keeping the previous key", since);
     assert!(state(stage).contains("master"), "{}", state(stage));
     // A new process after an upgrade would not have the key.
-    let told = text(&stage.run("standfast", &["upgrade"]).stderr);
-    assert!(told.contains("would fail to start: key /run/key"), "{told}");
+    let output = text(&stage.run("standfast", &["upgrade"]).stderr);
+    assert!(output.contains("would fail to start: key /run/key"), "{output}");
     // A restarted role keeps the key too.
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);
@@ -265,8 +265,8 @@ fn late_key(stage: &mut Stage) {
     stage.launch(&with_key("/run/key"), &["-D"]);
     stage.wait_line("key 1 in /run/key");
     // A key that the running program also lacks does not block an upgrade.
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.write("/run/key", KEY);
     stage.wait_vip();
 }
@@ -292,12 +292,12 @@ fn hanging(stage: &mut Stage) {
     let role = stage.wait_role(None);
     let since = stage.reload(&CONFIG.replace("priority", "notify /bin/true nobody\n priority"));
     stage.wait_line_since("Reloading ...", since);
-    let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
-    let asking = wait_until(LIMIT, asks).expect("a process that finds out");
+    let find_lookup = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
+    let lookup = wait_until(LIMIT, find_lookup).expect("a lookup process");
     stage.wait_advert();
     // The supervisor still handles a crash meanwhile.
     send(role, Signal::SIGKILL);
-    let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != asking);
+    let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != lookup);
     until("the role is started again", other);
     stage.wait_advert();
     assert_eq!(stage.removals(), 0);
@@ -314,15 +314,15 @@ fn overlap(stage: &mut Stage) {
     for command in ["mkfifo /run/hangs", "mount --bind /run/hangs /etc/passwd"] {
         stage.lab.node(1).command(command).expect(command);
     }
-    let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
-    let asking = wait_until(LIMIT, asks).expect("a process that finds out");
+    let find_lookup = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
+    let lookup = wait_until(LIMIT, find_lookup).expect("a lookup process");
     // The supervisor learns of the reload and of the lookup's exit at the same time.
     send(stage.daemon().pid(), Signal::SIGSTOP);
     stage.write("/run/key", KEY);
     let since = stage.reload(&with_key("/run/key"));
-    if asks() == Some(asking) {
-        send(asking, Signal::SIGKILL);
-        wait_gone(asking);
+    if find_lookup() == Some(lookup) {
+        send(lookup, Signal::SIGKILL);
+        wait_gone(lookup);
     }
     stage.daemon().signal(Signal::SIGCONT);
     stage.wait_line_since("Reload complete", since);
@@ -335,19 +335,19 @@ fn descriptors(stage: &mut Stage) {
     let start = format!(
         "env STATE_DIRECTORY={state} prlimit --nofile=100:900 /run/lab/keepalived -f {CONFIG_PATH}"
     );
-    node.command(&start).expect("it starts");
+    node.command(&start).expect("a started process");
     let (daemon, role) = (stage.wait_pid("/run/keepalived.pid"), stage.wait_pid("/run/vrrp.pid"));
     let limit = node.command(&format!("prlimit --pid {role} --nofile --noheadings -o SOFT"));
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
-    assert_eq!(limit.expect("it ran").trim(), "900");
+    assert_eq!(limit.expect("prlimit").trim(), "900");
 }
 
 /// Growing the descriptor table would block the timing thread.
 fn table(stage: &mut Stage) {
     stage.start(CONFIG);
     let status = std::fs::read_to_string(format!("/proc/{}/status", stage.wait_role(None)))
-        .expect("it runs");
+        .expect("a running process");
     let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse().ok());
     assert!(size >= Some(1024), "{size:?}");
 }

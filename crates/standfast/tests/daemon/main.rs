@@ -7,11 +7,11 @@ mod access;
 mod anycast;
 mod api;
 mod balancer;
+mod command_line;
 mod connections;
 mod crash;
 mod doctor;
 mod drift;
-mod faces;
 mod journal;
 mod lifecycle;
 mod machine;
@@ -50,8 +50,8 @@ fn main() -> ExitCode {
     // The tests wait most of the time.
     arguments.test_threads.get_or_insert(6);
     panic::set_hook(Box::new(|info| {
-        let place = info.location().map(ToString::to_string).unwrap_or_default();
-        COMPLAINT.set(format!("{place}: {}", info.payload_as_str().unwrap_or("panicked")));
+        let location = info.location().map(ToString::to_string).unwrap_or_default();
+        PANIC_MESSAGE.set(format!("{location}: {}", info.payload_as_str().unwrap_or("panicked")));
     }));
     let families: &[(&str, &[Test])] = &[
         ("access", access::TESTS),
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         ("connections", connections::TESTS),
         ("crash", crash::TESTS),
         ("doctor", doctor::TESTS),
-        ("faces", faces::TESTS),
+        ("command_line", command_line::TESTS),
         ("journal", journal::TESTS),
         ("lifecycle", lifecycle::TESTS),
         ("machine", machine::TESTS),
@@ -76,15 +76,15 @@ fn main() -> ExitCode {
     let mut trials = Vec::new();
     for &(family, tests) in families {
         for &(name, test) in tests {
-            trials.push(Trial::test(format!("{family}::{name}"), move || perform(test)));
+            trials.push(Trial::test(format!("{family}::{name}"), move || run_test(test)));
         }
     }
     trials.push(Trial::test("drift::a_pair_reports_its_drift", || {
-        perform_without_stage(|| drift::play().unwrap_or_else(|error| panic!("{error}")))
+        run_without_stage(|| drift::run().unwrap_or_else(|error| panic!("{error}")))
     }));
     // It has more machines than a stage. It comes last so that the other tests do not delay the failovers that it times.
     trials.push(Trial::test("proxy::the_address_follows_the_proxy", || {
-        perform_without_stage(proxy::the_address_follows_the_proxy)
+        run_without_stage(proxy::the_address_follows_the_proxy)
     }));
     libtest_mimic::run(&arguments, trials).exit_code()
 }
@@ -113,18 +113,18 @@ fn restart_in_clean_environment() {
 
 thread_local! {
     /// The panic message of this thread's test.
-    static COMPLAINT: RefCell<String> = const { RefCell::new(String::new()) };
+    static PANIC_MESSAGE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-fn perform_without_stage(test: fn()) -> Result<(), Failed> {
+fn run_without_stage(test: fn()) -> Result<(), Failed> {
     let logs = Logs::default();
     logs.collect();
-    panic::catch_unwind(test).map_err(|_| logs.append_to(COMPLAINT.take()).into())
+    panic::catch_unwind(test).map_err(|_| logs.append_to(PANIC_MESSAGE.take()).into())
 }
 
-fn perform(test: fn(&mut Stage)) -> Result<(), Failed> {
-    let mut stage = panic::catch_unwind(Stage::build).map_err(|_| COMPLAINT.take())?;
+fn run_test(test: fn(&mut Stage)) -> Result<(), Failed> {
+    let mut stage = panic::catch_unwind(Stage::build).map_err(|_| PANIC_MESSAGE.take())?;
     panic::catch_unwind(AssertUnwindSafe(|| test(&mut stage)))
-        .map_err(|_| format!("{}\n{}", COMPLAINT.take(), stage.lab.story()))?;
+        .map_err(|_| format!("{}\n{}", PANIC_MESSAGE.take(), stage.lab.diagnostics()))?;
     Ok(())
 }

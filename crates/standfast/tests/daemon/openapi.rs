@@ -20,12 +20,12 @@ impl Description {
     fn path(&self, target: &str) -> (&str, &Value) {
         let path: Vec<&str> = target.split('?').next().unwrap_or_default().split('/').collect();
         let paths = self.all["paths"].as_object().expect("paths");
-        let fits = |described: &str| {
+        let matches = |described: &str| {
             let parts: Vec<&str> = described.split('/').collect();
             parts.len() == path.len()
                 && parts.iter().zip(&path).all(|(a, b)| a == b || a.starts_with('{'))
         };
-        let found = paths.iter().find(|(described, _)| fits(described));
+        let found = paths.iter().find(|(described, _)| matches(described));
         found.map(|(name, about)| (name.as_str(), about)).unwrap_or_else(|| panic!("no {target}"))
     }
 
@@ -37,19 +37,19 @@ impl Description {
         let listed = about[method.to_lowercase()]["responses"].get(&status);
         // Every unlisted response is a `Problem`, also for methods that a path does not have.
         let problem = &self.all["components"]["responses"]["Problem"];
-        let answer = self.resolved(listed.unwrap_or(problem));
+        let response = self.resolved(listed.unwrap_or(problem));
         let (kind, content) =
-            answer["content"].as_object().expect("content").iter().next().expect("one");
-        let place = format!("{method} {path} {status}");
+            response["content"].as_object().expect("content").iter().next().expect("one");
+        let location = format!("{method} {path} {status}");
         if kind == "application/json" {
             let value =
-                serde_json::from_str(body).unwrap_or_else(|e| panic!("{place}: {e}: {body}"));
-            if let Err(difference) = self.compare(&content["schema"], &value, &place) {
+                serde_json::from_str(body).unwrap_or_else(|e| panic!("{location}: {e}: {body}"));
+            if let Err(difference) = self.compare(&content["schema"], &value, &location) {
                 panic!("{difference}\n{value:#}");
             }
         }
         if listed.is_some() {
-            self.seen.insert(place);
+            self.seen.insert(location);
         }
     }
 
@@ -65,10 +65,11 @@ impl Description {
         let mut unseen = Vec::new();
         for (path, methods) in self.all["paths"].as_object().expect("paths") {
             for (method, about) in methods.as_object().expect("methods") {
-                let answers = about["responses"].as_object().expect("answers").keys();
-                let places = answers.filter(|status| *status != "default");
-                let places = places.map(|it| format!("{} {path} {it}", method.to_uppercase()));
-                unseen.extend(places.filter(|place| !self.seen.contains(place)));
+                let responses = about["responses"].as_object().expect("responses").keys();
+                let locations = responses.filter(|status| *status != "default");
+                let locations =
+                    locations.map(|it| format!("{} {path} {it}", method.to_uppercase()));
+                unseen.extend(locations.filter(|location| !self.seen.contains(location)));
             }
         }
         unseen
@@ -76,20 +77,22 @@ impl Description {
 
     fn resolved<'v>(&'v self, value: &'v Value) -> &'v Value {
         match value["$ref"].as_str() {
-            Some(place) => self.all.pointer(&place[1..]).unwrap_or_else(|| panic!("no {place}")),
+            Some(location) => {
+                self.all.pointer(&location[1..]).unwrap_or_else(|| panic!("no {location}"))
+            }
             None => value,
         }
     }
 
-    fn compare(&self, schema: &Value, value: &Value, place: &str) -> Result<(), String> {
+    fn compare(&self, schema: &Value, value: &Value, location: &str) -> Result<(), String> {
         let schema = self.resolved(schema);
         if let Some(choices) = schema["oneOf"].as_array() {
-            let fits = |choice: &&Value| self.compare(choice, value, place).is_ok();
-            let fitting = choices.iter().filter(fits).count();
-            return if fitting == 1 {
+            let matches = |choice: &&Value| self.compare(choice, value, location).is_ok();
+            let matching = choices.iter().filter(matches).count();
+            return if matching == 1 {
                 Ok(())
             } else {
-                Err(format!("{place}: {fitting} schemas fit"))
+                Err(format!("{location}: {matching} schemas match"))
             };
         }
         let kind = match value {
@@ -106,29 +109,31 @@ impl Description {
             one => vec![one.clone()],
         };
         if !named.iter().any(|it| it == kind || (it == "number" && kind == "integer")) {
-            return Err(format!("{place}: {kind} instead of {}", schema["type"]));
+            return Err(format!("{location}: {kind} instead of {}", schema["type"]));
         }
         if schema["enum"].as_array().is_some_and(|words| !words.contains(value)) {
-            return Err(format!("{place}: {value} is none of {}", schema["enum"]));
+            return Err(format!("{location}: {value} is none of {}", schema["enum"]));
         }
         if let (Some(all), Some(schema)) = (value.as_array(), schema.get("items")) {
             let mut each = all.iter().enumerate();
-            each.try_for_each(|(at, item)| self.compare(schema, item, &format!("{place}[{at}]")))?;
+            each.try_for_each(|(at, item)| {
+                self.compare(schema, item, &format!("{location}[{at}]"))
+            })?;
         }
         if let (Some(fields), Some(described)) =
             (value.as_object(), schema["properties"].as_object())
         {
             for (name, value) in fields {
-                let place = format!("{place}.{name}");
+                let location = format!("{location}.{name}");
                 let schema =
-                    described.get(name).ok_or_else(|| format!("{place} is not described"))?;
-                self.compare(schema, value, &place)?;
+                    described.get(name).ok_or_else(|| format!("{location} is not described"))?;
+                self.compare(schema, value, &location)?;
             }
             let mut required = schema["required"].as_array().into_iter().flatten();
             if let Some(name) =
                 required.find(|name| !fields.contains_key(name.as_str().expect("a name")))
             {
-                return Err(format!("{place}.{name} is missing"));
+                return Err(format!("{location}.{name} is missing"));
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::Test;
 use crate::api::{SOCKET, exchange, request};
 use crate::openapi::Description;
-use crate::stage::{LIMIT, Reaped, Stage, slow_config, text, until};
+use crate::stage::{ChildGuard, LIMIT, Stage, slow_config, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_command_reaches_both_nodes_and_the_timeline", both),
@@ -35,7 +35,7 @@ fn config(node: usize) -> String {
 }
 
 fn shell(stage: &Stage, node: usize, line: &str) {
-    stage.lab.node(node).feed(&["sh", "-e"], line).expect("a command");
+    stage.lab.node(node).run_with_input(&["sh", "-e"], line).expect("a command");
 }
 
 fn set_token(stage: &Stage, node: usize, token: &str) {
@@ -58,7 +58,7 @@ fn await_group(stage: &Stage) {
 }
 
 fn call(stage: &Stage, node: usize, method: &str, target: &str, body: &Value) -> (u16, Value) {
-    let stream = UnixStream::connect(stage.lab.node(node).outside(SOCKET)).expect("the API");
+    let stream = UnixStream::connect(stage.lab.node(node).outer_path(SOCKET)).expect("the API");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let (status, body) = exchange(stream, &request(method, target, &body));
@@ -126,7 +126,7 @@ fn both(stage: &mut Stage) {
 fn away(stage: &mut Stage) {
     start(stage);
     assert_eq!(command(stage, 1, "disable", 1, json!({})).0, 200);
-    stage.lab.daemon(2).stop(LIMIT).expect("it stops");
+    stage.lab.daemon(2).stop(LIMIT).expect("the daemon stops");
     assert_missed(command(stage, 1, "enable", 1, json!({})), "unreachable", "lb2 was missed");
     assert_missed(command(stage, 1, "disable", 2, json!({})), "unreachable", "lb2 was missed");
     for is_lost in [false, true] {
@@ -141,7 +141,7 @@ fn away(stage: &mut Stage) {
         };
         until(&format!("n2 stores the override (lost: {is_lost})"), stored);
         await_states(stage, 2, "UMUUUUUU");
-        stage.lab.daemon(2).stop(LIMIT).expect("it stops");
+        stage.lab.daemon(2).stop(LIMIT).expect("the daemon stops");
         shell(stage, 2, &format!("rm {STATE}/overrides.json"));
     }
     assert_eq!(stage.stop(), 0);
@@ -184,7 +184,7 @@ fn bad_conditions(stage: &mut Stage) {
 
 fn concurrent(stage: &mut Stage) {
     start(stage);
-    let sockets = [1, 2].map(|node| stage.lab.node(node).outside(SOCKET));
+    let sockets = [1, 2].map(|node| stage.lab.node(node).outer_path(SOCKET));
     std::thread::scope(|scope| {
         for server in 1..SERVERS {
             let stream = UnixStream::connect(&sockets[server % 2]).expect("the API");
@@ -204,7 +204,7 @@ fn own_store(stage: &mut Stage) {
     let servers = String::from_iter((1..=3).map(|n| format!(" server web{n} 203.0.113.{n}:80\n")));
     stage.write("/run/haproxy.cfg", &format!("listen app\n bind 127.0.0.1:80\n{servers}"));
     let start_proxy =
-        |stage: &Stage| Reaped(stage.spawn("haproxy", &["-db", "-f", "/run/haproxy.cfg"], &[]));
+        |stage: &Stage| ChildGuard(stage.spawn("haproxy", &["-db", "-f", "/run/haproxy.cfg"], &[]));
     let run = |stage: &Stage, line: &str| {
         let output = stage.run("standfast", &line.split(' ').collect::<Vec<_>>());
         output.status.success().then(|| text(&output.stdout))

@@ -11,28 +11,30 @@ use crate::secrets::on_terminal;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, deny, send, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_good_file_is_a_difference", good),
+    ("valid_file_applies_only_the_difference", good),
     ("a_bad_file_changes_nothing", bad),
     ("the_last_included_file_can_be_removed", last_included),
     ("a_failed_check_is_run_again_at_once", failed_check),
-    ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", namesakes),
+    ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", same_name_as_group),
     ("instances_that_swap_their_names_keep_their_histories", swapped_names),
-    ("a_vmac_stays_when_an_earlier_instance_comes_and_goes", kept_vmac),
-    ("mistakes_of_the_start_may_stay", old_mistakes),
-    ("mistakes_of_the_start_hinder_no_rollback", rollback),
+    ("a_vmac_stays_when_an_earlier_instance_is_added_or_removed", kept_vmac),
+    ("errors_tolerated_at_start_are_tolerated_at_reload", old_mistakes),
+    ("errors_tolerated_at_start_do_not_block_a_rollback", rollback),
     ("a_query_that_cannot_be_watched_leaves_no_process", unwatched_query),
-    ("a_storm_ends_with_the_last_file", storm),
+    ("rapid_reloads_end_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
-    ("what_cannot_change_is_refused", unchangeable),
-    ("the_command_tells_what_changes_and_what_came_of_it", command),
+    ("unchangeable_settings_are_refused", unchangeable),
+    ("reload_command_reports_the_changes_and_the_result", command),
     ("a_dry_run_notices_other_secrets", other_secrets),
     ("a_second_token_in_place_of_its_file_is_refused", second_token),
     ("a_plan_finds_included_files_however_they_are_named", planned_includes),
-    ("the_check_has_its_log_and_the_reload_its_file", check_log),
-    ("a_file_says_when", at_a_time),
-    ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
+    ("reload_check_config_and_reload_file_are_written", check_log),
+    ("reload_time_file_schedules_a_reload", at_a_time),
+    ("newly_tracked_failure_applies_immediately", tracks_what_is_down),
     ("the_umask_follows_the_file", |stage| umask(stage, &[], [0o077, 0o027])),
-    ("the_umask_of_the_command_line_goes_first", |stage| umask(stage, &["-u", "022"], [0o022; 2])),
+    ("the_umask_of_the_command_line_takes_precedence", |stage| {
+        umask(stage, &["-u", "022"], [0o022; 2])
+    }),
 ];
 
 const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
@@ -88,16 +90,16 @@ fn swapped_names(stage: &mut Stage) {
     stage.wait_line("(B) Entering FAULT STATE");
     let since = stage.reload(&config("B", "A"));
     stage.wait_line_since("Reload complete", since);
-    let have_followed = || {
+    let assert_histories = || {
         for (name, state) in [("A", "Entering FAULT"), ("B", "Entering MASTER")] {
-            let told = stage.ask(&["explain", name]).to_string();
-            assert!(told.contains(state), "{told}");
+            let output = stage.query(&["explain", name]).to_string();
+            assert!(output.contains(state), "{output}");
         }
     };
-    have_followed();
+    assert_histories();
     send(stage.wait_role(None), Signal::SIGKILL);
     stage.wait_line_since("Startup complete", since);
-    have_followed();
+    assert_histories();
 }
 
 fn last_included(stage: &mut Stage) {
@@ -114,17 +116,17 @@ fn last_included(stage: &mut Stage) {
 
 fn failed_check(stage: &mut Stage) {
     let config = format!(
-        "vrrp_script c {{\n script \"/bin/test -e /run/mended\"\n user root\n interval 600\n}}\n{}",
+        "vrrp_script c {{\n script \"/bin/test -e /run/fixed\"\n user root\n interval 600\n}}\n{}",
         CONFIG.replace("priority", "track_script {\n c\n }\n priority")
     );
     stage.launch(&config, &[]);
     stage.wait_line("Entering FAULT STATE");
-    stage.write("/run/mended", "");
+    stage.write("/run/fixed", "");
     stage.reload(&config);
     stage.wait_vip();
 }
 
-fn namesakes(stage: &mut Stage) {
+fn same_name_as_group(stage: &mut Stage) {
     let deleted = "notify_deleted \"/bin/touch /run/deleted\" root\n priority";
     let group = "vrrp_sync_group A {\n group {\n A\n }\n}\n";
     stage.start(&(CONFIG.replace("priority", deleted) + group));
@@ -137,7 +139,7 @@ fn good(stage: &mut Stage) {
     let since = stage.reload(&with_other());
     stage.wait_line_since("Reload complete", since);
     let added = stage.lab.wait_address(1, OTHER, true, since, LIMIT);
-    assert!(added.is_some(), "the new address did not come");
+    assert!(added.is_some(), "the new address was not added");
     let since = stage.reload(CONFIG);
     stage.wait_line_since("Reload complete", since);
     let removed = stage.lab.wait_address(1, OTHER, false, since, LIMIT);
@@ -151,21 +153,22 @@ fn good(stage: &mut Stage) {
 fn umask(stage: &mut Stage, options: &[&str], expected: [u32; 2]) {
     let config =
         |mask| format!("global_defs {{\n umask {mask}\n notify_fifo /run/fifo\n}}\n{CONFIG}");
-    let holds = |stage: &Stage, mask: u32| {
+    let assert_umask = |stage: &Stage, mask: u32| {
         for pid in [stage.wait_pid("/run/keepalived.pid"), stage.wait_role(None)] {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+            let status =
+                std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
             assert!(status.contains(&format!("Umask:\t{mask:04o}")), "{status}");
         }
-        let fifo = || stage.lab.node(1).outside("/run/fifo").metadata().ok();
-        let fits = || fifo().filter(|it| it.permissions().mode() & 0o777 == 0o644 & !mask);
-        until("the FIFO has its mode", || fits().ok_or_else(|| format!("{:?}", fifo())));
+        let fifo = || stage.lab.node(1).outer_path("/run/fifo").metadata().ok();
+        let matching = || fifo().filter(|it| it.permissions().mode() & 0o777 == 0o644 & !mask);
+        until("the FIFO has its mode", || matching().ok_or_else(|| format!("{:?}", fifo())));
     };
     stage.launch(&config("077"), options);
     stage.wait_line("Startup complete");
-    holds(stage, expected[0]);
+    assert_umask(stage, expected[0]);
     let since = stage.reload(&config("027"));
     stage.wait_line_since("Reload complete", since);
-    holds(stage, expected[1]);
+    assert_umask(stage, expected[1]);
 }
 
 /// The instance tracks one thing after another, all of which are down.
@@ -215,11 +218,11 @@ fn bad(stage: &mut Stage) {
         let since = stage.reload(&config);
         stage.wait_line_since("Reload refused", since);
     }
-    std::fs::remove_file(stage.lab.node(1).outside(CONFIG_PATH)).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path(CONFIG_PATH)).expect("an existing file");
     let since = stage.lab.now();
     stage.daemon().reload();
     stage.wait_line_since("Reload refused", since);
-    let refused = &stage.ask(&["status"])["node"]["config_generation"];
+    let refused = &stage.query(&["status"])["node"]["config_generation"];
     assert_eq!(refused, 1);
     assert_eq!(stage.lines("Reload complete"), 0);
     assert_eq!(stage.wait_role(None), role);
@@ -280,7 +283,7 @@ fn saved(stage: &mut Stage) {
     stage.wait_line_since("Reload complete", since);
     // The supervisor saves the file after it has sent it to the roles.
     let both = || {
-        let files = std::fs::read_dir(stage.lab.node(1).outside("/run/saved")).ok()?;
+        let files = std::fs::read_dir(stage.lab.node(1).outer_path("/run/saved")).ok()?;
         let texts = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
         (texts.collect::<Vec<_>>() == [config.as_str(), &config]).then_some(())
     };
@@ -290,7 +293,7 @@ fn saved(stage: &mut Stage) {
     let since = stage.reload(&config.replace(CONFIG, "include /run/part.conf\n"));
     stage.wait_line_since("Reload complete", since);
     let included = || {
-        let files = std::fs::read_dir(stage.lab.node(1).outside("/run/saved")).ok()?;
+        let files = std::fs::read_dir(stage.lab.node(1).outer_path("/run/saved")).ok()?;
         let mut texts = files.flatten().filter_map(|it| std::fs::read_to_string(it.path()).ok());
         texts.find(|it| it.starts_with("# /run/part.conf\n") && it.contains(CONFIG))
     };
@@ -311,7 +314,7 @@ fn at_a_time(stage: &mut Stage) {
     let config = |more: &str, text: &str| {
         format!("global_defs {{\n reload_time_file {FILE}\n {more}\n}}\n{text}")
     };
-    let soon = |stage: &Stage| {
+    let schedule_soon = |stage: &Stage| {
         let at = sys::clock::unix_now().as_secs() + 2;
         let text = format!("{:02}:{:02}:{:02}Z\n", at / 3600 % 24, at / 60 % 60, at % 60);
         stage.write(FILE, &text);
@@ -320,46 +323,46 @@ fn at_a_time(stage: &mut Stage) {
     stage.start(&config("", CONFIG));
     stage.write(CONFIG_PATH, &config("reload_repeat", &with_other()));
     // The file's directory is created after the daemon has started.
-    std::fs::create_dir(stage.lab.node(1).outside("/run/at")).expect("a directory");
+    std::fs::create_dir(stage.lab.node(1).outer_path("/run/at")).expect("a directory");
     let since = stage.lab.now();
-    soon(stage);
+    schedule_soon(stage);
     stage.wait_line_since("Reload complete", since);
     assert!(stage.lab.wait_address(1, OTHER, true, since, LIMIT).is_some());
-    assert!(!stage.exists(FILE), "it has done its work");
+    assert!(!stage.exists(FILE), "a one-time schedule is removed");
     let since = stage.lab.now();
-    soon(stage);
+    schedule_soon(stage);
     stage.wait_line_since("Reload complete", since);
-    assert!(stage.exists(FILE), "it holds every day");
-    std::fs::remove_file(stage.lab.node(1).outside(FILE)).expect("it was there");
+    assert!(stage.exists(FILE), "a repeating schedule is kept");
+    std::fs::remove_file(stage.lab.node(1).outer_path(FILE)).expect("an existing file");
     stage.wait_line_since("Scheduled reload cancelled", since);
 }
 
 fn command(stage: &mut Stage) {
-    let told = |stage: &Stage, words: &[&str]| {
+    let run = |stage: &Stage, words: &[&str]| {
         let output = stage.run("standfast", words);
-        let told = text(&output.stdout) + &text(&output.stderr);
-        (output.status.code(), told)
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        (output.status.code(), printed)
     };
     stage.start(&format!("{CONFIG}nonsense\n"));
     // An error that the loaded file already has is tolerated.
     stage.write(CONFIG_PATH, &format!("{}nonsense\n", with_other()));
-    let (code, plan) = told(stage, &["plan", CONFIG_PATH]);
+    let (code, plan) = run(stage, &["plan", CONFIG_PATH]);
     assert!(code == Some(2) && plan.contains("198.51.100.101 is new"), "{plan}");
     stage.write(CONFIG_PATH, &with_other());
     let (code, difference) = on_terminal(stage, "reload --dry-run");
     assert!(code == Some(0) && difference.contains("\n+ 198.51.100.101/24\n"), "{difference}");
     assert_eq!(stage.lines("Reload complete"), 0);
-    assert!(told(stage, &["explain", "198.51.100.100"]).1.starts_with("A is "));
+    assert!(run(stage, &["explain", "198.51.100.100"]).1.starts_with("A is "));
     let (code, done) = on_terminal(stage, "reload");
     assert!(code == Some(0) && done.contains("reloaded (generation 2)"), "{done}");
     assert!(done.contains("\n+ 198.51.100.101/24\n"), "{done}");
     assert!(stage.lab.wait_address(1, OTHER, true, Duration::ZERO, LIMIT).is_some());
     stage.write(CONFIG_PATH, &CONFIG.replace("priority 200", "prioritty 200"));
     for words in [&["plan", CONFIG_PATH][..], &["reload", "--dry-run"], &["reload"]] {
-        let (code, refused) = told(stage, words);
+        let (code, refused) = run(stage, words);
         assert!(code == Some(1) && refused.contains("unknown keyword `prioritty`"), "{refused}");
     }
-    assert_eq!(stage.ask(&["status"])["node"]["config_generation"], 2);
+    assert_eq!(stage.query(&["status"])["node"]["config_generation"], 2);
     // The commands also report problems on the machine: a check that is temporarily missing, and a misspelt one.
     let check = |path: &str| {
         let script = format!("vrrp_script c {{\n script {path}\n user root\n}}\n");
@@ -367,20 +370,20 @@ fn command(stage: &mut Stage) {
     };
     stage.write("/run/check.sh", "#!/bin/sh\nexit 0\n");
     stage.write(CONFIG_PATH, &check("/run/check.sh"));
-    let (code, done) = told(stage, &["reload"]);
+    let (code, done) = run(stage, &["reload"]);
     assert!(code == Some(0) && !done.contains('!'), "{done}");
-    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/check.sh")).expect("an existing file");
     for words in [&["reload", "--dry-run"][..], &["reload"]] {
-        let (code, warned) = told(stage, words);
+        let (code, warned) = run(stage, words);
         assert!(code == Some(0) && warned.contains("! /run/check.sh: it does not"), "{warned}");
     }
     // A missing script that was accepted while nothing tracked it is refused once it is tracked.
     stage.write(CONFIG_PATH, &check("/run/chek.sh").replace("track_script {\n c\n }\n", ""));
-    let (code, done) = told(stage, &["reload"]);
+    let (code, done) = run(stage, &["reload"]);
     assert_eq!(code, Some(0), "{done}");
     stage.write(CONFIG_PATH, &check("/run/chek.sh"));
     for words in [&["reload", "--dry-run"][..], &["reload"]] {
-        let (code, refused) = told(stage, words);
+        let (code, refused) = run(stage, words);
         assert!(code == Some(1) && refused.contains("chek.sh does not exist"), "{refused}");
     }
 }
@@ -405,9 +408,13 @@ fn other_secrets(stage: &mut Stage) {
         ("first-one", "first-onx", "nothing would change"),
     ] {
         stage.write(CONFIG_PATH, &config.replace(from, to));
-        let (_, told) = on_terminal(stage, "reload --dry-run");
-        assert_eq!(told.matches(expected).count(), 1, "{told}");
-        assert_eq!(told.contains("geheim"), from == "second", "only passwords are masked: {told}");
+        let (_, output) = on_terminal(stage, "reload --dry-run");
+        assert_eq!(output.matches(expected).count(), 1, "{output}");
+        assert_eq!(
+            output.contains("geheim"),
+            from == "second",
+            "only passwords are masked: {output}"
+        );
     }
 }
 
@@ -416,9 +423,9 @@ fn second_token(stage: &mut Stage) {
     stage.start(&config(""));
     stage.write(CONFIG_PATH, &config(" api_token geheim2\n"));
     let output = stage.run("standfast", &["reload"]);
-    let told = text(&output.stdout) + &text(&output.stderr);
-    let (_, reason) = told.split_once("refused").expect("it is refused");
-    assert!(reason.contains("of api_token") && !reason.contains("geheim"), "{told}");
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    let (_, reason) = printed.split_once("refused").expect("a refusal");
+    assert!(reason.contains("of api_token") && !reason.contains("geheim"), "{printed}");
     assert_eq!(stage.lines("geheim"), 0);
 }
 
@@ -429,8 +436,11 @@ fn planned_includes(stage: &mut Stage) {
     stage.write("/run/new.conf", "include *.part\n");
     stage.write("/run/up.conf", "include ../run/a.part\n");
     for file in [CONFIG_PATH, "new.conf", "/run/up.conf"] {
-        let told = text(&stage.run("standfast", &["plan", file]).stdout);
-        assert!(told.starts_with("+ vrrp_instance A: 198.51.100.101 is new\n"), "{file}: {told}");
+        let output = text(&stage.run("standfast", &["plan", file]).stdout);
+        assert!(
+            output.starts_with("+ vrrp_instance A: 198.51.100.101 is new\n"),
+            "{file}: {output}"
+        );
     }
 }
 

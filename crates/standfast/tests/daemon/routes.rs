@@ -9,28 +9,28 @@ use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, until, wait_gone};
 pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("an_ipv6_route_gets_its_source_back_after_a_crash_and_a_reload", source_later),
-    ("one_with_another_metric_stays", metrics),
-    ("one_stays_ours_when_a_similar_one_is_removed", similar),
-    ("what_is_not_tracked_comes_back_with_a_tracked_address", untracked),
+    ("route_with_another_metric_stays", metrics),
+    ("route_stays_ours_when_a_similar_one_is_removed", similar),
+    ("untracked_route_is_restored_with_a_tracked_address", untracked),
     ("a_rule_stays_ours_when_a_similar_one_is_removed", similar_rule),
-    ("no_track_holds_for_what_the_kernel_reports_in_another_form", other_form),
-    ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
-    ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
+    ("no_track_applies_to_entries_that_the_kernel_normalises", other_form),
+    ("route_whose_gateway_has_moved_leaves_no_duplicate", moved_gateway),
+    ("route_without_a_device_keeps_a_working_path", chosen_path),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
     ("an_ipv6_route_does_not_stay_in_a_tunnel", tunnel),
     ("an_ipv6_route_stays_where_a_route_leads_to_its_gateway", on_link_by_route),
-    ("that_of_the_machines_subnet_comes_back_before_that_of_a_vmac", parent_first),
-    ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
-    ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
-    ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
-    ("they_come_back_after_the_last_address_of_their_interface", last_address),
-    ("they_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
-    ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
-    ("one_over_two_uplinks_has_those_that_can_be_used", usable_uplinks),
+    ("subnet_route_of_the_parent_is_restored_before_that_of_a_vmac", parent_first),
+    ("static_route_leaves_the_vmac_of_a_backup", static_on_vmac),
+    ("route_of_a_script_is_restored_while_the_direct_cable_is_dead", dead_cable),
+    ("route_of_a_script_is_restored_although_the_role_dies", dead_role),
+    ("routes_are_restored_after_their_interface_loses_its_last_address", last_address),
+    ("routes_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
+    ("multipath_route_survives_a_deleted_uplink", uplinks),
+    ("multipath_route_has_only_the_usable_hops", usable_uplinks),
     ("a_gateway_behind_a_route_counts_as_an_uplink", routed_gateway),
-    ("those_of_others_stay_when_a_reload_removes_a_static_address", static_address),
-    ("one_of_notify_backup_finds_its_place_free", after_giving_way),
-    ("those_that_linger_hold_up_their_own_group_alone", beside_lingering),
+    ("foreign_routes_stay_when_a_reload_removes_a_static_address", static_address),
+    ("notify_backup_can_add_its_own_default_route", after_yielding),
+    ("lingering_addresses_delay_only_their_own_group", beside_lingering),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -85,15 +85,15 @@ fn source_later(stage: &mut Stage) {
 fn metrics(stage: &mut Stage) {
     let statics = "static_routes {\n 203.0.113.0/24 dev eth0 metric 50\n 2001:db8:5::/64 dev eth0 metric 50\n}\n";
     let virtuals = with("virtual_routes {\n 203.0.113.0/24 dev eth0\n 2001:db8:5::/64 dev eth0\n}");
-    let are = |count: usize| {
+    let has_count = |count: usize| {
         move |routes: &str| {
             routes.lines().count() == count && routes.matches("metric 50").count() == 2
         }
     };
     stage.start(&format!("{statics}{virtuals}"));
-    wait_routes(stage, are(4));
+    wait_routes(stage, has_count(4));
     stage.reload(&format!("{statics}{CONFIG}"));
-    wait_routes(stage, are(2));
+    wait_routes(stage, has_count(2));
 }
 
 /// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better path to them.
@@ -141,7 +141,7 @@ fn moved_gateway(stage: &mut Stage) {
 }
 
 /// The routes are requested again when an IPv4 address is removed.
-fn chosen_way(stage: &mut Stage) {
+fn chosen_path(stage: &mut Stage) {
     move_gateways(stage);
     stage.shell("ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
     // Once this route is restored for the second time, the requests for the others have completed.
@@ -206,9 +206,9 @@ fn on_link_by_route(stage: &mut Stage) {
 /// address.
 fn parent_first(stage: &mut Stage) {
     let wait_order = |stage: &Stage| {
-        let ways = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
+        let devices = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
         until("the parent comes first", || {
-            satisfies(ways(), |it| it.lines().eq(["eth0", "vrrp.51"]))
+            satisfies(devices(), |it| it.lines().eq(["eth0", "vrrp.51"]))
         });
     };
     let add = "ip address add 203.0.113.1/24 dev eth0";
@@ -223,7 +223,7 @@ fn parent_first(stage: &mut Stage) {
 }
 
 /// The VMAC is the best path to the gateway while it has its address.
-fn stranded(stage: &mut Stage) {
+fn static_on_vmac(stage: &mut Stage) {
     let line = "ip address add 2001:db8:4::1/64 dev eth0 metric 500 nodad";
     stage.lab.node(1).command(line).expect("ip");
     let config = CONFIG.replace("198.51.100.100/24", "2001:db8:4::100/64");
@@ -302,14 +302,14 @@ fn uplinks(stage: &mut Stage) {
         |via: &str| format!("nexthop {via} dev wan1 nexthop {via} dev wan2 nexthop {via} dev wan3");
     let routes = format!("203.0.113.0/24 {}\n2001:db8:5::/64 {}", hops(""), hops("via fe80::9"));
     stage.start(&with(&format!("virtual_routes {{\n{routes}\n}}")));
-    let lead_over = |names: [usize; 3]| {
+    let has_hops = |names: [usize; 3]| {
         move |routes: &str| ["wan1", "wan2", "wan3"].map(|it| routes.matches(it).count()) == names
     };
-    wait_routes(stage, lead_over([2, 2, 2]));
+    wait_routes(stage, has_hops([2, 2, 2]));
     stage.shell("ip link del wan3");
-    wait_routes(stage, lead_over([2, 2, 0]));
+    wait_routes(stage, has_hops([2, 2, 0]));
     stage.shell("ip link del wan1");
-    wait_routes(stage, lead_over([0, 2, 0]));
+    wait_routes(stage, has_hops([0, 2, 0]));
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
 }
@@ -319,7 +319,7 @@ fn usable_uplinks(stage: &mut Stage) {
     let add =
         |n: u8| format!("ip link add wan{n} type veth peer name far{n}; ip link set far{n} up");
     let address = |n: u8| format!("ip address add 203.0.113.{n}1/29 dev wan{n}");
-    let lead_over = |names: [usize; 2]| {
+    let has_hops = |names: [usize; 2]| {
         move |routes: &str| ["wan1", "wan2"].map(|it| routes.matches(it).count()) == names
     };
     stage.shell(
@@ -330,7 +330,7 @@ fn usable_uplinks(stage: &mut Stage) {
          default metric 9 nexthop via 203.0.113.12 nexthop via 203.0.113.22\n\
          2001:db8:5::/64 nexthop via fe80::9 dev wan1 nexthop via fe80::9 dev wan2 no_track\n}",
     ));
-    wait_routes(stage, lead_over([0, 3]));
+    wait_routes(stage, has_hops([0, 3]));
     for (line, hops) in [
         ("ip link set wan1 up", [3, 3]),
         ("ip link del wan1", [0, 3]),
@@ -339,7 +339,7 @@ fn usable_uplinks(stage: &mut Stage) {
         ("ip link set wan2 down", [3, 0]),
     ] {
         stage.shell(line);
-        wait_routes(stage, lead_over(hops));
+        wait_routes(stage, has_hops(hops));
     }
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
@@ -374,7 +374,7 @@ fn static_address(stage: &mut Stage) {
 }
 
 /// A BACKUP has a different default route than a MASTER, whose routes linger briefly for its successor.
-fn after_giving_way(stage: &mut Stage) {
+fn after_yielding(stage: &mut Stage) {
     // More addresses make them linger longer.
     let more: String = (1..=250).map(|last| format!("203.0.113.{last}/32\n")).collect();
     stage.start(&with(&format!(
@@ -403,11 +403,12 @@ fn beside_lingering(stage: &mut Stage) {
         "global_defs {{\n vrrp_notify_fifo /run/fifo\n vrrp_notify_fifo_script \"/bin/sh /run/reader\" root\n}}\n\
          vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n{a}{b}{c}"
     ));
-    let told = |stage: &Stage| stage.lab.read(1, "/run/lines");
-    until("all become MASTER", || told(stage).matches("MASTER").nth(3).map(drop));
-    let before = told(stage).len();
+    let fifo_lines = |stage: &Stage| stage.lab.read(1, "/run/lines");
+    until("all become MASTER", || fifo_lines(stage).matches("MASTER").nth(3).map(drop));
+    let before = fifo_lines(stage).len();
     stage.start_second(&format!("{CONFIG}{b}{c}").replace("priority 200", "priority 250"));
-    let all = || Some(told(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
+    let all =
+        || Some(fifo_lines(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
     let lines = until("all become BACKUP", all);
     assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
 }
@@ -445,9 +446,9 @@ fn untracked(stage: &mut Stage) {
 
 /// A rule with the protocol `static` does not show who added it.
 fn similar_rule(stage: &mut Stage) {
-    let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
-        let is_so = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == is_there);
-        until(&format!("{table} is there: {is_there}"), is_so);
+    let wait_rule = |stage: &Stage, table: &str, exists: bool| {
+        let matches = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == exists);
+        until(&format!("{table} is there: {exists}"), matches);
     };
     stage.start(&with(
         "virtual_rules {\n fwmark 1 table 77 priority 9 protocol 4\n fwmark 2 table 78 priority 10\n}",

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::api::{READ_TOKEN as TOKEN, exchange};
-use crate::stage::{CONFIG, CONFIG_PATH, Reaped, Stage, send, text, until, until_has};
+use crate::stage::{CONFIG, CONFIG_PATH, ChildGuard, Stage, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("output_and_arguments_of_scripts_reach_only_root", scripts),
@@ -126,7 +126,7 @@ fn haproxy_cfg(stage: &mut Stage) {
         stage.write("/run/haproxy.cfg", &text);
     };
     with("");
-    let mut proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let mut proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let pid = proxy.0.id().cast_signed();
     let wait_status = |part| until_has(part, || over_tcp(stage, "GET /v1/status"));
     wait_status("\"web\"");
@@ -148,7 +148,7 @@ fn haproxy_cfg(stage: &mut Stage) {
     assert!(text(&checked.stderr).contains("Plum7c"));
 
     send(pid, Signal::SIGTERM);
-    until("it stops", || proxy.0.try_wait().ok().flatten());
+    until("the proxy exits", || proxy.0.try_wait().ok().flatten());
     let mut log = String::new();
     proxy.0.stderr.take().expect("a pipe").read_to_string(&mut log).expect("its log");
     assert!(log.contains("parsing [/run/haproxy.cfg:6]") && !log.contains(SECRET), "{log}");
@@ -169,7 +169,7 @@ fn changes(stage: &mut Stage) {
         stage.write(&format!("{directory}/keys.map"), &format!("{secret}c {secret}d\n"));
     };
     write("/run", "Plum7old", "");
-    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let runs = || as_root(stage, &["plan", "haproxy.cfg"]) == "nothing would change\n";
     until("the proxy starts", runs);
     stage.lab.node(1).command("mkdir /run/new").expect("a directory");

@@ -113,7 +113,7 @@ impl Stage {
 
     pub(crate) fn wait_vip(&self) {
         let at = self.lab.wait_address(1, VIP, true, Duration::ZERO, LIMIT);
-        assert!(at.is_some(), "the address did not come");
+        assert!(at.is_some(), "the address was not added");
     }
 
     pub(crate) fn wait_no_vip(&self) {
@@ -122,7 +122,7 @@ impl Stage {
 
     /// How often the address has been removed from n1 since the lab was built.
     pub(crate) fn removals(&self) -> usize {
-        self.lab.changes().look(|all| {
+        self.lab.changes().with_entries(|all| {
             all.iter().filter(|c| c.node == "n1" && c.address == VIP && !c.added).count()
         })
     }
@@ -130,7 +130,7 @@ impl Stage {
     /// Waits for the next advert.
     pub(crate) fn wait_advert(&self) {
         let advert = self.lab.wait_advert(1, self.lab.now(), LIMIT, |_| true);
-        assert!(advert.is_some(), "it does not advertise");
+        assert!(advert.is_some(), "the daemon sends no advert");
     }
 
     /// Starts a daemon on the other machine, n2, and waits until it is BACKUP.
@@ -142,7 +142,7 @@ impl Stage {
     /// Waits for the exit status of the daemon.
     pub(crate) fn exit_status(&self) -> i32 {
         let status = self.daemon().wait_exit(LIMIT).expect("the daemon ends");
-        status.code().expect("no signal ended it")
+        status.code().expect("an exit code")
     }
 
     /// Stops the daemon as an init system does.
@@ -164,7 +164,7 @@ impl Stage {
         if !text.starts_with("#!") {
             return self.lab.write(1, path, text).expect("a file");
         }
-        let target = self.lab.node(1).outside(path);
+        let target = self.lab.node(1).outer_path(path);
         let draft = target.with_extension("new");
         std::fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
         testkit::write_script(&draft, text);
@@ -172,7 +172,7 @@ impl Stage {
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
-        self.lab.node(1).outside(path).exists()
+        self.lab.node(1).outer_path(path).exists()
     }
 
     /// The number in a pid file, once there is one.
@@ -195,7 +195,7 @@ impl Stage {
     /// Runs the program under this name and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Output {
         let child = self.spawn(name, arguments, &[]);
-        let mut child = Reaped(child);
+        let mut child = ChildGuard(child);
         let what = format!("{name} {arguments:?} ends");
         let status = until(&what, || child.0.try_wait().ok().flatten());
         let (mut out, mut err) = (Vec::new(), Vec::new());
@@ -237,15 +237,15 @@ impl Stage {
     }
 
     /// Runs `standfast` with `--json` and parses its output.
-    pub(crate) fn ask(&self, words: &[&str]) -> serde_json::Value {
+    pub(crate) fn query(&self, words: &[&str]) -> serde_json::Value {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
         assert!(output.status.success(), "{words:?}: {}", text(&output.stderr));
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// As [`Self::ask`], but returns `None` if the command fails.
-    pub(crate) fn try_ask(&self, words: &[&str]) -> Option<serde_json::Value> {
+    /// As [`Self::query`], but returns `None` if the command fails.
+    pub(crate) fn try_query(&self, words: &[&str]) -> Option<serde_json::Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
         output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
@@ -253,9 +253,9 @@ impl Stage {
 }
 
 /// A child that does not outlive its test.
-pub(crate) struct Reaped(pub(crate) Child);
+pub(crate) struct ChildGuard(pub(crate) Child);
 
-impl Drop for Reaped {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -264,29 +264,29 @@ impl Drop for Reaped {
 
 /// Prevents the process from exiting until the result is dropped, as if one of its threads waited for a disk. A tracer
 /// (`PTRACE_SEIZE`) stops that thread while its descriptors are still open (`PTRACE_O_TRACEEXIT`), and never reaps it.
-pub(crate) fn hold(pid: i32) -> Reaped {
+pub(crate) fn hold(pid: i32) -> ChildGuard {
     const TRACER: &str = r#"require "syscall.ph";
         my ($thread) = grep { $_ != $ARGV[0] } map { s,.*/,,r } glob "/proc/$ARGV[0]/task/*";
         syscall(SYS_ptrace(), 0x4206, 0 + $thread, 0, 0x40) == 0 or die $!;
         print "held"; close STDOUT; sleep 120"#;
     let mut perl = Command::new("perl");
     perl.args(["-e", TRACER, &pid.to_string()]).stdout(Stdio::piped());
-    let mut tracer = Reaped(perl.spawn().expect("perl"));
-    let said = std::io::read_to_string(tracer.0.stdout.take().expect("a pipe"));
-    assert_eq!(said.expect("its output"), "held");
+    let mut tracer = ChildGuard(perl.spawn().expect("perl"));
+    let output = std::io::read_to_string(tracer.0.stdout.take().expect("a pipe"));
+    assert_eq!(output.expect("its output"), "held");
     tracer
 }
 
 /// Makes this system call fail in the process and its children until the result is dropped.
-pub(crate) fn deny(pid: i32, call: &str) -> Reaped {
+pub(crate) fn deny(pid: i32, call: &str) -> ChildGuard {
     inject(pid, &format!("{call}:error=ENFILE"))
 }
 
 /// As [`deny`], for any fault that `strace` can inject.
-pub(crate) fn inject(pid: i32, what: &str) -> Reaped {
+pub(crate) fn inject(pid: i32, what: &str) -> ChildGuard {
     let fault = format!("inject={what}");
     let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &pid.to_string()];
-    let tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
+    let tracer = ChildGuard(Command::new("strace").args(words).spawn().expect("strace"));
     let all_traced = || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
         let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
@@ -302,7 +302,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 
 /// Sends a signal. After `SIGSTOP` it waits until all threads have stopped, which `kill` does not.
 pub(crate) fn send(pid: i32, signal: Signal) {
-    kill(Pid::from_raw(pid), signal).expect("the process is there");
+    kill(Pid::from_raw(pid), signal).expect("the process exists");
     if signal != Signal::SIGSTOP {
         return;
     }

@@ -9,27 +9,27 @@ use crate::Test;
 use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_missing_interface_makes_a_node_give_way", interface),
+    ("a_missing_interface_makes_a_node_yield", interface),
     ("a_lone_node_serves_whatever_keeps_its_check_from_running", unrunnable),
     ("a_check_that_becomes_unsafe_is_not_run", unsafe_check),
-    ("an_owner_without_ipvs_takes_nothing", ipvs),
+    ("an_owner_without_ipvs_does_not_preempt", ipvs),
     ("an_owner_keeps_no_leftover_address", leftover),
 ];
 
 /// Waits until `status` has this reason; `None`: until the node is fit.
 pub(crate) fn wait_unfit(stage: &Stage, reason: Option<&str>) {
-    let is_so = || {
-        let unfit = stage.try_ask(&["status"])?["unfit"].to_string();
+    let matches = || {
+        let unfit = stage.try_query(&["status"])?["unfit"].to_string();
         reason.map_or(unfit == "[]", |reason| unfit.contains(reason)).then_some(())
     };
     until(&format!("unfit: {reason:?}"), || {
-        is_so().ok_or_else(|| stage.try_ask(&["status"]).unwrap_or_default())
+        matches().ok_or_else(|| stage.try_query(&["status"]).unwrap_or_default())
     });
 }
 
 fn wait_holder(stage: &Stage, node: usize) {
-    let is_so = || stage.lab.holds(node, VIP) && !stage.lab.holds(3 - node, VIP);
-    until(&format!("only n{node} has the address"), is_so);
+    let matches = || stage.lab.holds(node, VIP) && !stage.lab.holds(3 - node, VIP);
+    until(&format!("only n{node} has the address"), matches);
 }
 
 fn run(stage: &Stage, command: &str) {
@@ -58,8 +58,8 @@ fn interface(stage: &mut Stage) {
     run(stage, "ip link del side");
     wait_holder(stage, 2);
     for words in [&["status"][..], &["status", "--check"], &["explain", "A"]] {
-        let told = text(&stage.run("standfast", words).stdout);
-        assert!(told.contains("this node is unfit"), "{told}");
+        let output = text(&stage.run("standfast", words).stdout);
+        assert!(output.contains("this node is unfit"), "{output}");
     }
     assert_eq!(stage.run("standfast", &["status", "--check"]).status.code(), Some(2));
     // It can still take over, so a check that restarts it or steers traffic passes.
@@ -71,7 +71,7 @@ fn interface(stage: &mut Stage) {
 }
 
 fn unrunnable(stage: &mut Stage) {
-    let path = stage.lab.node(1).outside("/run/check.sh");
+    let path = stage.lab.node(1).outer_path("/run/check.sh");
     stage.launch(&with_check("script_user root", "script /run/check.sh"), &[]);
     stage.wait_vip();
     wait_unfit(stage, Some("vrrp_script check cannot be run: its program is not found"));
@@ -83,7 +83,8 @@ fn unrunnable(stage: &mut Stage) {
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     wait_unfit(stage, Some("the interpreter in its first line"));
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("it is there");
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
+        .expect("an existing file");
     wait_unfit(stage, Some("chmod +x"));
     assert_eq!(stage.removals(), 0);
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
@@ -94,8 +95,8 @@ fn unrunnable(stage: &mut Stage) {
 fn unsafe_check(stage: &mut Stage) {
     let config = with_check("script_user root\n enable_script_security", "script /run/check.sh");
     stage.write("/run/check.sh", "#!/bin/sh\necho >> /run/runs\n");
-    stage.write("/run/told.sh", "#!/bin/sh\necho $3 >> /run/told\n");
-    let config = config.replace("priority", "notify /run/told.sh\n priority");
+    stage.write("/run/notify.sh", "#!/bin/sh\necho $3 >> /run/notified\n");
+    let config = config.replace("priority", "notify /run/notify.sh\n priority");
     stage.start(&config);
     let runs = || stage.lab.read(1, "/run/runs").len();
     run(stage, "chmod o+w /run/check.sh");
@@ -107,10 +108,10 @@ fn unsafe_check(stage: &mut Stage) {
     run(stage, "chmod o-w /run/check.sh");
     wait_unfit(stage, None);
     assert!(runs() > before);
-    run(stage, "chmod o+w /run/told.sh");
+    run(stage, "chmod o+w /run/notify.sh");
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
-    stage.wait_line("users other than root can change /run/told.sh");
-    assert!(!stage.lab.read(1, "/run/told").contains("FAULT"));
+    stage.wait_line("users other than root can change /run/notify.sh");
+    assert!(!stage.lab.read(1, "/run/notified").contains("FAULT"));
 }
 
 fn ipvs(stage: &mut Stage) {
@@ -118,11 +119,11 @@ fn ipvs(stage: &mut Stage) {
     stage.start_second(&config("priority 100"));
     wait_holder(stage, 2);
     stage.launch(&(config("priority 255") + server), &[]);
-    let has_looked = || {
-        let ipvs = stage.try_ask(&["status"])?["balancing"]["ipvs"].clone();
+    let has_probed = || {
+        let ipvs = stage.try_query(&["status"])?["balancing"]["ipvs"].clone();
         (ipvs["available"] == true || ipvs["problem"].is_string()).then_some(())
     };
-    until("the balancer looks for IPVS", has_looked);
+    until("the balancer has probed IPVS", has_probed);
     if Path::new("/proc/net/ip_vs").exists() {
         wait_holder(stage, 1);
         return wait_unfit(stage, None);

@@ -12,14 +12,15 @@ use nix::sys::signal::Signal;
 
 use crate::secrets::named_on_terminal;
 use crate::stage::{
-    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, hold, send, text, until, until_has, wait_gone,
+    CONFIG, CONFIG_PATH, ChildGuard, LIMIT, Stage, VIP, hold, send, text, until, until_has,
+    wait_gone,
 };
 
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
-    ("a_role_that_cannot_die_is_replaced_all_the_same", undying),
+    ("unkillable_role_is_replaced", unkillable),
     ("a_reader_of_journals_leaves_no_zombie", no_zombie),
-    ("the_directory_of_the_start_need_not_be_there", without_directory),
+    ("original_working_directory_may_be_gone", without_directory),
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("checks_may_clean_up_at_a_stop", locks_at_stop),
@@ -28,32 +29,32 @@ pub(crate) const TESTS: &[Test] = &[
     ("roots_reader_of_a_fifo_ends_with_its_role", reader),
     ("another_users_reader_of_a_fifo_may_clean_up", lock_of_reader),
     ("unread_lines_of_a_fifo_outlive_the_role", unread_lines),
-    ("the_delay_of_the_start_goes_on", delayed),
-    ("the_delay_of_a_link_goes_on", delayed_link),
-    ("a_fault_goes_on_whose_reason_has_changed", other_fault),
-    ("a_master_stays_beside_a_fault_that_has_tracked_the_same", shared_tracker),
+    ("startup_delay_continues", delayed),
+    ("link_delay_continues", delayed_link),
+    ("fault_continues_if_its_reason_has_changed", other_fault),
+    ("master_stays_if_a_faulty_instance_shares_its_tracker", shared_tracker),
     ("no_process_of_another_daemon_is_waited_for", foreign_pid),
-    ("what_was_not_reloaded_is_not_taken_up", refused),
-    ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
-    ("nobody_waits_for_a_program_that_hangs", hanging),
-    ("nobody_waits_for_a_daemon_that_has_stopped", stopped),
+    ("unloaded_changes_refuse_the_upgrade", refused),
+    ("changes_during_an_upgrade_wait_for_a_reload", changing),
+    ("hung_trial_does_not_block_the_daemon", hanging),
+    ("command_fails_if_the_daemon_stops", stopped),
     ("a_program_that_vanishes_after_its_trial_is_refused", vanished),
-    ("nobody_waits_for_a_program_that_cannot_be_executed", not_executable),
-    ("a_program_that_misses_more_does_not_take_over", missing),
+    ("command_fails_if_the_program_cannot_be_executed", not_executable),
+    ("a_program_that_lacks_more_resources_does_not_take_over", missing),
     ("a_program_that_cannot_read_the_handover_does_not_take_over", earlier_format),
     ("a_handover_of_a_later_format_version_ends_the_daemon", later_format),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
-    ("a_role_that_had_no_work_begins_anew", idle),
+    ("previously_idle_role_starts_fresh", idle),
     ("a_stop_right_after_the_exec_is_a_planned_one", stop_at_exec),
     ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
-    ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
+    ("a_reload_and_a_dump_right_after_the_exec_are_done", signals_at_exec),
     ("signals_for_all_processes_do_not_end_the_trial", signals_at_trial),
     ("a_second_daemon_right_after_the_exec_does_not_start", start_at_exec),
-    ("a_program_that_is_told_nothing_does_not_take_itself_for_another_daemon", untold),
+    ("program_without_a_handover_does_not_report_another_daemon", without_handover),
     ("a_script_that_clears_the_environment_leaves_no_second_role", without_environment),
-    ("the_name_of_the_namespace_need_not_be_there", without_namespace),
-    ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
+    ("namespace_name_may_be_gone", without_namespace),
+    ("pid_file_that_cannot_be_recreated_is_not_fatal", without_pid_file),
     ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
 ];
 
@@ -63,20 +64,20 @@ fn takes_over(stage: &mut Stage) {
     let since = stage.lab.now();
 
     // Select the daemon by pid, as the packages do, because its socket may be anywhere.
-    let told = stage.run("standfast", &["upgrade", "--pid", &daemon.to_string()]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade", "--pid", &daemon.to_string()]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.wait_line_since("Upgrading from version", since);
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), daemon);
     stage.wait_role(Some(role));
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     let adverts = stage.lab.adverts(1, Duration::ZERO);
     assert!(adverts.iter().all(|(_, advert)| advert.priority == 200));
     assert_eq!(stage.lines("no configuration to run"), 0);
 
     let health = stage.run("standfast", &["status", "--check"]);
     assert_eq!(text(&health.stdout), "OK: this node is healthy\n");
-    let status = stage.ask(&["status"]);
+    let status = stage.query(&["status"]);
     assert_eq!(status["instances"][0]["state"], "MASTER", "{status}");
     assert_eq!(status["node"]["restarts"], 0);
     assert_eq!(status["daemon"]["config_generation"], 2);
@@ -85,22 +86,22 @@ fn takes_over(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn undying(stage: &mut Stage) {
+fn unkillable(stage: &mut Stage) {
     stage.start(CONFIG);
     let _held = hold(stage.wait_role(None));
     let since = stage.lab.now();
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.wait_line_since("hangs in the kernel", since);
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
 }
 
 fn no_zombie(stage: &mut Stage) {
     stage.start(CONFIG);
-    let _follower = Reaped(stage.spawn("standfast", &["events", "-f"], &[]));
+    let _follower = ChildGuard(stage.spawn("standfast", &["events", "-f"], &[]));
     let daemon = stage.daemon().pid();
     let of_process = |pid: &str| {
         let read = |path| std::fs::read_to_string(format!("/proc/{pid}/{path}")).ok();
@@ -124,10 +125,10 @@ fn without_directory(stage: &mut Stage) {
     );
     stage.shell(&start);
     let daemon = stage.wait_pid("/run/keepalived.pid");
-    let told = stage.run("standfast", &["upgrade"]);
+    let output = stage.run("standfast", &["upgrade"]);
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
 /// A check that takes long once, when there is a file /run/slow.
@@ -163,7 +164,7 @@ fn running_misc_check(stage: &mut Stage) {
     wait_gone(child);
 }
 
-/// Starts a `vrrp_script` and a `MISC_CHECK`. Their first runs hold these files, and remove them after the command `pause`.
+/// Starts a `vrrp_script` and a `MISC_CHECK`. Their first runs hold these files until the command `pause` ends.
 fn start_with_locks(stage: &mut Stage, pause: &str) -> [&'static str; 2] {
     const CHECK: &str = "#!/bin/bash
 mkdir $1.ran || exit 0
@@ -227,9 +228,9 @@ trap 'sleep 0.3; echo $$ > /run/all/cleaned' EXIT
 echo $$ > /run/all/reader
 while read line; do :; done <> $1
 ";
-    let folder = stage.lab.node(1).outside("/run/all");
-    std::fs::create_dir(&folder).expect("it is new");
-    std::fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("it is ours");
+    let folder = stage.lab.node(1).outer_path("/run/all");
+    std::fs::create_dir(&folder).expect("a new directory");
+    std::fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("chmod");
     stage.write("/run/reader.sh", READER);
     let fifo = "vrrp_notify_fifo /run/fifo nobody\n vrrp_notify_fifo_script /run/reader.sh nobody";
     stage.start(&format!("global_defs {{\n {fifo}\n}}\n{CONFIG}"));
@@ -241,13 +242,13 @@ while read line; do :; done <> $1
 
 /// The next process resumes as MASTER, and so does not write that line again.
 fn unread_lines(stage: &mut Stage) {
-    stage.write("/run/told.sh", "#!/bin/sh\necho $$ > /run/told\n");
-    let router = CONFIG.replace("version 3", "version 3\n notify_master /run/told.sh");
+    stage.write("/run/notify.sh", "#!/bin/sh\necho $$ > /run/notified\n");
+    let router = CONFIG.replace("version 3", "version 3\n notify_master /run/notify.sh");
     stage
         .start(&format!("global_defs {{\n script_user root\n notify_fifo /run/fifo\n}}\n{router}"));
-    stage.wait_pid("/run/told");
+    stage.wait_pid("/run/notified");
     // The response passes through the supervisor, which by then knows about the FIFO.
-    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "MASTER");
+    assert_eq!(stage.query(&["status"])["instances"][0]["state"], "MASTER");
     let since = stage.lab.now();
     send(stage.wait_pid("/run/vrrp.pid"), Signal::SIGKILL);
     stage.wait_line_since("resumed as MASTER", since);
@@ -255,7 +256,7 @@ fn unread_lines(stage: &mut Stage) {
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("resumed as MASTER", since);
     let lines = stage.lab.node(1).command("dd if=/run/fifo iflag=nonblock count=1 status=none");
-    let lines = lines.expect("there are lines");
+    let lines = lines.expect("unread lines");
     assert!(lines.contains("INSTANCE \"A\" MASTER 200"), "{lines}");
 }
 
@@ -266,7 +267,7 @@ fn delayed(stage: &mut Stage) {
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
-    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "INIT");
+    assert_eq!(stage.query(&["status"])["instances"][0]["state"], "INIT");
     assert_eq!(stage.stop(), 0);
 
     // A delay that has expired does not start again.
@@ -286,7 +287,7 @@ fn delayed_link(stage: &mut Stage) {
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
-    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "FAULT");
+    assert_eq!(stage.query(&["status"])["instances"][0]["state"], "FAULT");
 }
 
 /// `notify_backup` must not run, because it may start the service that an operator is repairing.
@@ -328,7 +329,7 @@ fn shared_tracker(stage: &mut Stage) {
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.lines("(A) Entering FAULT"), 1);
-    assert_eq!(stage.removals(), 0, "the address went");
+    assert_eq!(stage.removals(), 0, "the address was removed");
 }
 
 /// Pid files that outlive a boot may name any process. A MASTER that waited for its end would be silent meanwhile.
@@ -346,9 +347,9 @@ fn refused(stage: &mut Stage) {
     stage.start(CONFIG);
     let role = stage.wait_role(None);
     stage.write(CONFIG_PATH, &CONFIG.replace("100.100", "100.101"));
-    let told = stage.run("standfast", &["upgrade"]);
-    assert_eq!(told.status.code(), Some(1));
-    assert!(text(&told.stderr).contains("standfast reload"), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stderr).contains("standfast reload"), "{}", text(&output.stderr));
     assert_eq!(stage.wait_role(None), role);
     assert!(stage.lab.holds(1, VIP));
 }
@@ -373,11 +374,11 @@ exec /run/lab/keepalived \"$@\"
     stage.launch(&CONFIG.replace("version 3", rule), &[]);
     stage.wait_line("Startup complete");
     install(stage, PROGRAM);
-    let told = text(&stage.run("client", &["upgrade"]).stderr);
-    assert!(told.contains("would fail to start: there is no interface gone0"), "{told}");
+    let output = text(&stage.run("client", &["upgrade"]).stderr);
+    assert!(output.contains("would fail to start: there is no interface gone0"), "{output}");
     stage.write("/run/knows", "");
-    let told = stage.run("client", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("client", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
 /// The installed program reports an earlier format version than ours, and then none, as release 0.1.0 does.
@@ -400,7 +401,7 @@ fn earlier_format(stage: &mut Stage) {
     stage.write("/run/edit", "/^formats /d\n");
     let upgraded = stage.run("client", &["upgrade"]);
     assert!(upgraded.status.success(), "{}", text(&upgraded.stderr));
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -414,7 +415,7 @@ exec /run/lab/keepalived \"$@\"
     let role = stage.wait_role(None);
     stage.write("/run/handover", "{\"format\":2}");
     install(stage, PROGRAM);
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line("upgrade handover format version 2 is newer than the supported version 1");
     assert_ne!(stage.exit_status(), 0);
     wait_gone(role);
@@ -427,7 +428,7 @@ exec setpriv --bounding-set -net_raw --inh-caps -net_raw /run/lab/keepalived \"$
 ";
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line("the failover role cannot run on this machine");
     assert_ne!(stage.exit_status(), 0);
     stage.wait_no_vip();
@@ -441,7 +442,7 @@ exec unshare --pid sh -c '/bin/true; exec /run/lab/keepalived \"$@\"' sh \"$@\"
 ";
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line("cannot start the failover role");
     assert_eq!(stage.stop(), 0);
     assert!(!stage.lab.holds(1, VIP));
@@ -456,11 +457,11 @@ exec /run/lab/keepalived \"$@\"
     let other = IpAddr::from([198, 51, 100, 101]);
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let told = stage.run("client", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("client", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.wait_advert();
     assert!(stage.lab.holds(1, VIP) && !stage.lab.holds(1, other));
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
 
     let since = stage.lab.now();
     let (_, difference) = named_on_terminal(stage, "client", "reload");
@@ -473,30 +474,30 @@ exec /run/lab/keepalived \"$@\"
 /// The installed program does not respond for a while. Meanwhile a role dies, and a reload is requested.
 fn hanging(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh
-if [ \"$2\" = trial ]; then touch /run/asked; read -r _ < /run/answer; fi
+if [ \"$2\" = trial ]; then touch /run/started; read -r _ < /run/continue; fi
 exec /run/lab/keepalived \"$@\"
 ";
     stage.start(CONFIG);
-    stage.shell("mkfifo /run/answer");
+    stage.shell("mkfifo /run/continue");
     install(stage, PROGRAM);
     let role = stage.wait_role(None);
     let upgrade = stage.spawn("client", &["upgrade"], &[]);
-    let asked = || stage.exists("/run/asked");
-    until("the installed program is queried", asked);
+    let has_started = || stage.exists("/run/started");
+    until("the installed program is queried", has_started);
 
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
     stage.wait_advert();
     let reload = stage.spawn("client", &["reload"], &[]);
-    stage.shell("echo > /run/answer");
+    stage.shell("echo > /run/continue");
     for (child, expected) in [(upgrade, "upgraded: now running"), (reload, "reloaded (generation ")]
     {
-        let told = child.wait_with_output().expect("its output");
-        let said = text(&told.stdout) + &text(&told.stderr);
-        assert!(told.status.success() && said.contains(expected), "{said}");
+        let output = child.wait_with_output().expect("its output");
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(output.status.success() && printed.contains(expected), "{printed}");
     }
     assert_eq!(stage.lines("Upgrading from version"), 1);
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -504,8 +505,8 @@ fn stopped(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh\nkill $PPID\nexec sleep 60\n";
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let told = stage.run("client", &["upgrade"]);
-    assert!(!told.status.success());
+    let output = stage.run("client", &["upgrade"]);
+    assert!(!output.status.success());
     assert_eq!(stage.exit_status(), 0);
 }
 
@@ -517,7 +518,7 @@ fn vanished(stage: &mut Stage) {
     assert!(!stage.run("client", &["upgrade"]).status.success());
     stage.wait_line("upgrade refused: /run/lab/standfast: No such file");
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -525,21 +526,21 @@ fn not_executable(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh\n/run/lab/keepalived \"$@\" && chmod 644 /run/program\n";
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let told = text(&stage.run("client", &["upgrade"]).stderr);
-    assert!(told.contains("keeps running: see the daemon's log"), "{told}");
+    let output = text(&stage.run("client", &["upgrade"]).stderr);
+    assert!(output.contains("keeps running: see the daemon's log"), "{output}");
     stage.wait_line("cannot execute the file");
     stage.wait_advert();
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
 /// The first instance is added after the upgrade, and must start in maintenance.
 fn idle(stage: &mut Stage) {
     stage.launch("global_defs {\n router_id one\n}\n", &[]);
-    let answers = || stage.run("standfast", &["reload"]).status.success();
-    until("the daemon responds", answers);
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let responds = || stage.run("standfast", &["reload"]).status.success();
+    until("the daemon responds", responds);
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     let file = "track_file f {\n file /run/maintenance\n weight 0\n init_file 1\n}\n";
     let tracking = CONFIG.replace("version 3", "version 3\n track_file {\n f\n }");
     stage.reload(&format!("{file}{tracking}"));
@@ -548,14 +549,14 @@ fn idle(stage: &mut Stage) {
 }
 
 /// Starts an upgrade whose new program begins with these signals pending.
-fn upgrade_with_signals(stage: &Stage, signals: &str) -> Reaped {
+fn upgrade_with_signals(stage: &Stage, signals: &str) -> ChildGuard {
     // Use only builtins, because the shell may unblock signals when it starts a process.
     const PROGRAM: &str = "#!/bin/sh
 [ \"$2\" = trial ] || for signal in SIGNALS; do kill -$signal $$; done
 exec /run/lab/keepalived \"$@\"
 ";
     install(stage, &PROGRAM.replace("SIGNALS", signals));
-    Reaped(stage.spawn("client", &["upgrade"], &[]))
+    ChildGuard(stage.spawn("client", &["upgrade"], &[]))
 }
 
 /// A service manager kills what is left when the supervisor has ended.
@@ -567,7 +568,7 @@ fn stop_with(stage: &mut Stage, config: &str, signal: &str) {
     stage.wait_line("Stopped Standfast");
     assert_eq!(stage.lines("failover role did not stop properly"), 0);
     let resigned = stage.lab.wait_advert(1, Duration::ZERO, LIMIT, |it| it.priority == 0);
-    assert!(resigned.is_some(), "it does not resign");
+    assert!(resigned.is_some(), "no priority 0 advert");
 }
 
 fn stop_at_exec(stage: &mut Stage) {
@@ -581,14 +582,14 @@ fn stop_at_look_up(stage: &mut Stage) {
     assert!(stage.exists("/run/stopped") && stage.exists("/run/ended"));
 }
 
-fn orders_at_exec(stage: &mut Stage) {
+fn signals_at_exec(stage: &mut Stage) {
     stage.start(CONFIG);
     let _client = upgrade_with_signals(stage, "HUP USR1 USR2");
     stage.wait_line("Reloading ...");
     for file in ["/tmp/keepalived.data", "/tmp/keepalived.stats"] {
         until(file, || stage.exists(file));
     }
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -598,10 +599,10 @@ fn without_namespace(stage: &mut Stage) {
     stage.wait_vip();
     stage.shell("rm /run/netns/blue");
     let (daemon, since) = (stage.daemon().pid().to_string(), stage.lab.now());
-    let told = stage.run("standfast", &["upgrade", "--pid", &daemon]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade", "--pid", &daemon]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.wait_line_since("resumed as MASTER", since);
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -609,10 +610,10 @@ fn without_pid_file(stage: &mut Stage) {
     stage.start(CONFIG);
     let line = "rm /run/keepalived.pid && mkdir /run/keepalived.pid";
     stage.shell(line);
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.wait_line("resumed as MASTER");
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -623,7 +624,7 @@ fn cannot_run(stage: &mut Stage) {
     let role = stage.wait_pid("/run/vrrp.pid");
     stage.start_second(&CONFIG.replace("priority 200", "priority 100"));
     stage.write("/run/keepalived.pid", &stage.lab.daemon(2).pid().to_string());
-    let _client = Reaped(stage.spawn("standfast", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("standfast", &["upgrade"], &[]));
     stage.wait_line("daemon is already running");
     stage.exit_status();
     assert!(!stage.lab.holds(1, VIP), "the address outlives the supervisor");
@@ -637,12 +638,12 @@ exec /run/lab/keepalived \"$@\"
 ";
     stage.start(CONFIG);
     install(stage, PROGRAM);
-    let told = stage.run("client", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("client", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(stage.stop(), 0);
 }
 
-fn untold(stage: &mut Stage) {
+fn without_handover(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh
 export STANDFAST_PREDECESSOR=nothing
 exec /run/lab/keepalived \"$@\"
@@ -650,7 +651,7 @@ exec /run/lab/keepalived \"$@\"
     stage.start(CONFIG);
     install(stage, PROGRAM);
     let since = stage.lab.now();
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.lines("daemon is already running"), 0);
 }
@@ -663,10 +664,10 @@ fn without_environment(stage: &mut Stage) {
         stage,
         &format!("#!/bin/sh\nexec env -i STATE_DIRECTORY={state} /run/lab/keepalived \"$@\"\n"),
     );
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line("resumed as MASTER");
     wait_gone(role);
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }
 
@@ -678,13 +679,13 @@ exec /run/lab/keepalived \"$@\"
     stage.start(CONFIG);
     stage.lab.node(1).command("mkfifo /run/go").expect("a FIFO");
     install(stage, PROGRAM);
-    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    let _client = ChildGuard(stage.spawn("client", &["upgrade"], &[]));
     until("the upgrade is halfway", || stage.exists("/run/between"));
     let second = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
     assert!(text(&second.stderr).contains("daemon is already running"));
     let since = stage.lab.now();
     stage.shell("echo > /run/go");
     stage.wait_line_since("Startup complete", since);
-    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.removals(), 0, "the address was removed");
     assert_eq!(stage.stop(), 0);
 }

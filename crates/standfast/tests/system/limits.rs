@@ -305,7 +305,7 @@ fn memory_that_one_thread_has_freed_serves_the_other() {
     });
 }
 
-/// Under a limit on resident memory, the pages of a surge go back to the kernel although later allocations pin the heap.
+/// Under a limit on resident memory, the pages of a surge return to the kernel although later allocations pin the heap.
 #[test]
 fn the_memory_of_a_surge_is_returned() {
     sys::limits::raise_descriptors(8192).unwrap();
@@ -473,7 +473,7 @@ impl Program {
         status.code().unwrap_or_else(|| panic!("{status}: {:.500}", self.output()))
     }
 
-    /// Waits until clients are accepted. If they sent earlier, the proxy could keep its limit by not accepting the rest.
+    /// Waits for the accepts. If clients sent earlier, the proxy could keep its limit by not accepting the rest.
     fn wait_for_descriptors(&self, count: usize) {
         let open = || fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap().count();
         let reached = wait_until(TIMEOUT, || (open() >= count).then_some(()));

@@ -31,9 +31,9 @@ fn vrrp(own: u8, peer: u8, priority: u8) -> String {
 }
 
 /// A process that is killed even if the test fails.
-struct Laboratory(Child);
+struct ChildGuard(Child);
 
-impl Drop for Laboratory {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -49,15 +49,15 @@ fn own_files_run_in_the_lab() {
         ("lb1.cfg", PROXY.to_owned()),
         ("lb2.cfg", PROXY.to_owned()),
     ];
-    let said = play(folder.path(), &files, "", || {});
-    assert!(said.contains("ens18 is renamed to eth0."), "{said}");
+    let output = run_lab(folder.path(), &files, "", || {});
+    assert!(output.contains("ens18 is renamed to eth0."), "{output}");
 }
 
 #[test]
 fn a_shell_joins_a_node_that_was_off() {
     let folder = tempfile::tempdir().unwrap();
     let files = [("lb1.conf", vrrp(11, 12, 150)), ("lb2.conf", vrrp(12, 11, 100))];
-    play(folder.path(), &files, "off n2\non n2\n", || {
+    run_lab(folder.path(), &files, "off n2\non n2\n", || {
         let mut shell = Command::new(env!("CARGO_BIN_EXE_standfast"));
         shell.args(["lab", "shell", "n2", "true"]).env("XDG_RUNTIME_DIR", folder.path());
         assert!(shell.status().unwrap().success());
@@ -81,8 +81,8 @@ fn files_that_name_users_run_without_root() {
     // One user only, also if root runs the test.
     let mut program = Command::new("unshare");
     program.args(["--map-root-user", env!("CARGO_BIN_EXE_standfast")]);
-    let said = play_with(program, folder.path(), &files, "", || {});
-    assert!(said.contains("Running without root"), "{said}");
+    let output = run_lab_with(program, folder.path(), &files, "", || {});
+    assert!(output.contains("Running without root"), "{output}");
 }
 
 #[test]
@@ -92,8 +92,8 @@ fn files_without_a_virtual_ip_are_refused_with_the_reason() {
     std::fs::write(folder.path().join("lb1.conf"), template).unwrap();
     let mut lab = Command::new(env!("CARGO_BIN_EXE_standfast"));
     lab.args(["lab", "lb1.conf"]).current_dir(folder.path()).env("XDG_RUNTIME_DIR", folder.path());
-    let said = String::from_utf8(lab.output().unwrap().stderr).unwrap();
-    assert!(said.contains("no valid virtual IP"), "{said}");
+    let output = String::from_utf8(lab.output().unwrap().stderr).unwrap();
+    assert!(output.contains("no valid virtual IP"), "{output}");
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn a_missing_lab_program_is_named() {
 }
 
 /// Runs the lab with `commands` until n1 has the address and `then` has returned. Returns the lab's output.
-fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
-    play_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)
+fn run_lab(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
+    run_lab_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)
 }
 
-fn play_with(
+fn run_lab_with(
     mut program: Command,
     folder: &Path,
     files: &[(&str, String)],
@@ -143,26 +143,26 @@ fn play_with(
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lab = Laboratory(lab);
+    let mut lab = ChildGuard(lab);
     let mut input = lab.0.stdin.take().unwrap();
     let mut output = BufReader::new(lab.0.stdout.take().unwrap()).lines();
-    let mut said = String::new();
+    let mut printed = String::new();
     let start = Instant::now();
     let _ = writeln!(input, "{commands}where");
-    while !said.contains("10.7.0.100 is on n1") {
-        assert!(start.elapsed() < LIMIT, "{said}");
-        let Some(Ok(line)) = output.next() else { panic!("it ended:\n{said}") };
+    while !printed.contains("10.7.0.100 is on n1") {
+        assert!(start.elapsed() < LIMIT, "{printed}");
+        let Some(Ok(line)) = output.next() else { panic!("the lab has exited:\n{printed}") };
         // At first no node has the address.
         if line.contains("10.7.0.100 is on") {
             std::thread::sleep(Duration::from_millis(20));
             let _ = input.write_all(b"where\n");
         }
-        said += &(line + "\n");
+        printed += &(line + "\n");
     }
     then();
     let _ = input.write_all(b"quit\n");
     assert!(lab.0.wait().unwrap().success());
-    said
+    printed
 }
 
 #[test]
@@ -199,34 +199,34 @@ fn own_scripts_cannot_change_the_machine() {
     );
     let tracks = "track_script {\n tries\n }\n virtual_ipaddress";
     let node = |text: String| script.clone() + &text.replace("virtual_ipaddress", tracks);
-    play(
+    run_lab(
         folder.path(),
         &[("lb1.conf", node(vrrp(11, 12, 150))), ("lb2.conf", node(vrrp(12, 11, 100)))],
         "",
         || {},
     );
     assert!(!state.exists());
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 4, "the register is removed");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 4, "the pid file is removed");
     events.write_all(b"nothing\n").unwrap();
     assert_eq!(BufReader::new(events).lines().next().unwrap().unwrap(), "nothing");
 }
 
 /// The pid file may be in /tmp. A user who planted it could choose the `sh` that root runs.
 #[test]
-fn a_shell_does_not_go_where_somebody_else_says() {
+fn shell_ignores_a_pid_file_of_another_user() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     std::os::unix::fs::symlink("/bin/sleep", at("node-n1")).unwrap();
-    let other = Laboratory(Command::new(at("node-n1")).arg("60").spawn().unwrap());
+    let other = ChildGuard(Command::new(at("node-n1")).arg("60").spawn().unwrap());
     std::fs::write(at("theirs"), other.0.id().to_string()).unwrap();
-    let register = at(&format!("standfast-lab-{}.pid", sys::users::own_ids().0));
+    let pid_file = at(&format!("standfast-lab-{}.pid", sys::users::own_ids().0));
     // Only root can give a file away.
     match std::os::unix::fs::chown(at("theirs"), Some(65534), None) {
-        Ok(()) => std::fs::rename(at("theirs"), register).unwrap(),
-        Err(_) => std::os::unix::fs::symlink(at("theirs"), register).unwrap(),
+        Ok(()) => std::fs::rename(at("theirs"), pid_file).unwrap(),
+        Err(_) => std::os::unix::fs::symlink(at("theirs"), pid_file).unwrap(),
     }
     let mut shell = Command::new(env!("CARGO_BIN_EXE_standfast"));
     shell.args(["lab", "shell", "n1", "true"]).env("XDG_RUNTIME_DIR", folder.path());
-    let said = shell.output().unwrap().stderr;
-    assert!(String::from_utf8_lossy(&said).contains("`standfast lab` starts one"));
+    let output = shell.output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&output).contains("`standfast lab` starts one"));
 }

@@ -84,7 +84,7 @@ fn fix_changes_only_the_word_and_saves_utf8() {
 }
 
 #[test]
-fn check_tells_the_language_of_a_file_from_windows() {
+fn check_detects_the_language_of_a_file_from_windows() {
     let folder = Folder::new();
     for text in [VRRP.to_owned(), format!("{DEFAULTS}listen a\n bind :80\n")] {
         folder.write("saved", &text);

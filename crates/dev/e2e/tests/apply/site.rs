@@ -1,4 +1,4 @@
-//! Three nodes with both services and a real `sshd`, three web servers, and a client that is also the operator's machine.
+//! Three nodes with both services and a real `sshd`, three web servers, and a client that the operator also uses.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use e2e::Outcome;
 use lab::Namespace;
 use lab::cluster::{Cluster, LIMIT};
-use lab::command::Ended;
+use lab::command::CommandOutput;
 use lab::journal::wait_for;
 use lab::subject::HAPROXY_CFG;
 use lab::visitor::Browser;
@@ -100,11 +100,11 @@ vrrp_instance web {{
 }
 
 /// Runs a shell command on a machine.
-pub(crate) fn run(machine: &Namespace, command: &str) -> Ended {
+pub(crate) fn run(machine: &Namespace, command: &str) -> CommandOutput {
     let script = format!("PATH=/run/bin:$PATH; cd /tmp; {{ {command}\n}} 2>&1; printf '\\n%s' $?");
-    let output = machine.told(&["sh", "-c", &script]).expect("a shell");
+    let output = machine.output(&["sh", "-c", &script]).expect("a shell");
     let (text, status) = output.rsplit_once('\n').expect("a status");
-    Ended { status: status.parse().expect("a number"), text: text.to_owned() }
+    CommandOutput { status: status.parse().expect("a number"), text: text.to_owned() }
 }
 
 pub(crate) struct Site {
@@ -135,7 +135,8 @@ impl Site {
         let cluster = Cluster::with_packages(WEB, &[&e2e::standfast()?], Some(packages))?;
         let mut site = Self { servers: Vec::new(), cluster };
         let client = site.client();
-        run(client, "mkdir /run/ssh && ssh-keygen -q -t ed25519 -N '' -f /run/ssh/key").is(0, &[]);
+        run(client, "mkdir /run/ssh && ssh-keygen -q -t ed25519 -N '' -f /run/ssh/key")
+            .assert_exit(0, &[]);
         let (private, public) = (client.read("/run/ssh/key"), client.read("/run/ssh/key.pub"));
         for machine in NODES.map(|it| site.node(it)).into_iter().chain([client]) {
             for (path, text) in [
@@ -158,7 +159,7 @@ impl Site {
 
     pub(crate) fn start_sshd(&self, node: usize) -> Outcome {
         let start = "rm -f /run/ssh/pid; /usr/sbin/sshd -f /run/ssh/sshd_config -E /run/ssh/log";
-        self.on(node, start).is(0, &[]);
+        self.on(node, start).assert_exit(0, &[]);
         self.wait(node, "test -s /run/ssh/pid")
     }
 
@@ -166,7 +167,7 @@ impl Site {
         self.lab().client()
     }
 
-    pub(crate) fn on(&self, node: usize, command: &str) -> Ended {
+    pub(crate) fn on(&self, node: usize, command: &str) -> CommandOutput {
         run(self.node(node), command)
     }
 

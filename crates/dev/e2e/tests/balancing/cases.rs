@@ -25,7 +25,7 @@ pub(crate) fn server(address: &str, settings: &str, reals: &str) -> String {
 }
 
 /// Two real servers of weight 1 and 2.
-fn two() -> String {
+fn two_reals() -> String {
     real(R1, "weight 1") + &real(R2, "weight 2")
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn all() -> Vec<Case> {
     let each = |list: &[&str], rest: &str| -> String {
         let servers = list.iter().enumerate().map(|(index, settings)| {
             let address = format!("198.51.100.100 {}", 8001 + index);
-            server(&address, &format!("{settings}\n  {rest}"), &two())
+            server(&address, &format!("{settings}\n  {rest}"), &two_reals())
         });
         servers.collect()
     };
@@ -65,15 +65,15 @@ pub(crate) fn all() -> Vec<Case> {
     ];
     add("schedulers", vec![each(&schedulers, "lb_kind NAT\n  protocol TCP")]);
     // twos is not in every kernel; both programs must then do the same.
-    let odd = |algorithm: &str| each(&[algorithm], "lb_kind NAT\n  protocol TCP");
-    add("scheduler_twos", vec![odd("lb_algo twos")]);
-    add("scheduler_unknown", vec![odd("lb_algo wrong")]);
-    add("all_defaults", vec![server(VS, "", &two())]);
+    let single = |algorithm: &str| each(&[algorithm], "lb_kind NAT\n  protocol TCP");
+    add("scheduler_twos", vec![single("lb_algo twos")]);
+    add("scheduler_unknown", vec![single("lb_algo wrong")]);
+    add("all_defaults", vec![server(VS, "", &two_reals())]);
     let flags = |algorithm: &str, flags: &str| {
         server(
             VS,
             &format!("lb_algo {algorithm}\n  {flags}\n  lb_kind NAT\n  protocol TCP"),
-            &two(),
+            &two_reals(),
         )
     };
     let flagged = [
@@ -107,12 +107,12 @@ pub(crate) fn all() -> Vec<Case> {
     let protocols = ["protocol UDP", "protocol SCTP", "protocol UDP\n  ops"];
     add("protocols", vec![each(&protocols, "lb_algo rr\n  lb_kind NAT")]);
 
-    add("persistence", vec![server(VS, &tcp("persistence_timeout 120"), &two())]);
-    add("persistence_default", vec![server(VS, &tcp("persistence_timeout"), &two())]);
+    add("persistence", vec![server(VS, &tcp("persistence_timeout 120"), &two_reals())]);
+    add("persistence_default", vec![server(VS, &tcp("persistence_timeout"), &two_reals())]);
     let granular = tcp("persistence_timeout 50\n  persistence_granularity 255.255.255.0");
-    add("persistence_granularity", vec![server(VS, &granular, &two())]);
+    add("persistence_granularity", vec![server(VS, &granular, &two_reals())]);
     let sip = "lb_algo rr\n  lb_kind NAT\n  protocol UDP\n  persistence_timeout 60\n  persistence_engine sip";
-    add("persistence_engine", vec![server("198.51.100.100 5060", sip, &two())]);
+    add("persistence_engine", vec![server("198.51.100.100 5060", sip, &two_reals())]);
     let any_port = real("203.0.113.11", "weight 1");
     add("any_port", vec![server("198.51.100.100", &tcp("persistence_timeout 60"), &any_port)]);
 
@@ -130,14 +130,14 @@ pub(crate) fn all() -> Vec<Case> {
     add("tunnels_to_both_families", vec![server(VS, tunnel, &both)]);
     add("ipv6_tunnel_to_ipv4", vec![server("2001:db8::100 80", tunnel, &real(R1, ""))]);
 
-    let marks = server("fwmark 3", "lb_algo rr\n  lb_kind NAT", &two())
-        + &server("fwmark 4", "lb_algo rr\n  lb_kind DR", &two())
+    let marks = server("fwmark 3", "lb_algo rr\n  lb_kind NAT", &two_reals())
+        + &server("fwmark 4", "lb_algo rr\n  lb_kind DR", &two_reals())
         + &server("fwmark 5", "lb_algo wlc\n  lb_kind NAT", &six)
-        + &server("fwmark 6", "lb_algo rr\n  lb_kind NAT\n  persistence_timeout 30", &two());
+        + &server("fwmark 6", "lb_algo rr\n  lb_kind NAT\n  persistence_timeout 30", &two_reals());
     add("marks", vec![marks]);
 
     let group = |members: &str| format!("virtual_server_group G {{\n{members}}}\n");
-    let grouped = |members: &str| group(members) + &server("group G", &tcp(""), &two());
+    let grouped = |members: &str| group(members) + &server("group G", &tcp(""), &two_reals());
     add("group_addresses", vec![grouped("  198.51.100.100 80\n  198.51.100.100 443\n")]);
     add("group_range", vec![grouped("  198.51.100.101-104 80\n")]);
     add(
@@ -167,7 +167,7 @@ pub(crate) fn all() -> Vec<Case> {
     add("groups_by_mark_mixture", vec![marking("  fwmark 7\n")]);
 
     let sorry = tcp("sorry_server 203.0.113.99 80");
-    add("sorry_server_waits", vec![server(VS, &sorry, &two())]);
+    add("sorry_server_waits", vec![server(VS, &sorry, &two_reals())]);
     add("sorry_server_alone", vec![server(VS, &sorry, "")]);
     let at_once = tcp("sorry_server 203.0.113.99 80\n  quorum 2\n  alpha");
     let check = "TCP_CHECK {\n      connect_timeout 30\n    }";
@@ -180,10 +180,10 @@ pub(crate) fn all() -> Vec<Case> {
     let inhibit_alpha = tcp("alpha\n  inhibit_on_failure");
     add("alpha", vec![server(VS, &tcp("alpha"), &checked)]);
     add("alpha_inhibit", vec![server(VS, &inhibit_alpha, &checked)]);
-    add("quorum_above_all", vec![server(VS, &tcp("quorum 9\n  hysteresis 3"), &two())]);
-    add("quorum_of_weights", vec![server(VS, &tcp("quorum 3\n  hysteresis 1"), &two())]);
+    add("quorum_above_all", vec![server(VS, &tcp("quorum 9\n  hysteresis 3"), &two_reals())]);
+    add("quorum_of_weights", vec![server(VS, &tcp("quorum 3\n  hysteresis 1"), &two_reals())]);
 
-    let twice = two() + &real(R1, "weight 9");
+    let twice = two_reals() + &real(R1, "weight 9");
     add("real_server_twice", vec![server(VS, &tcp(""), &twice)]);
     add(
         "virtual_server_twice",
@@ -191,7 +191,7 @@ pub(crate) fn all() -> Vec<Case> {
     );
     let many = (1..=40).fold(String::new(), |mut text, number| {
         let address = format!("198.51.100.100 {}", 8000 + number);
-        let _ = write!(text, "{}", server(&address, &tcp(""), &two()));
+        let _ = write!(text, "{}", server(&address, &tcp(""), &two_reals()));
         text
     });
     add("forty_servers", vec![many]);
@@ -199,16 +199,19 @@ pub(crate) fn all() -> Vec<Case> {
         "timeouts",
         vec![
             "global_defs {\n  lvs_timeouts tcp 700 tcpfin 70 udp 170\n}\n".to_owned()
-                + &server(VS, &tcp(""), &two()),
+                + &server(VS, &tcp(""), &two_reals()),
         ],
     );
 
     // Reloads.
-    let plain = server(VS, &tcp(""), &two());
+    let plain = server(VS, &tcp(""), &two_reals());
     add("reload_same", vec![plain.clone(), plain.clone()]);
     add(
         "reload_adds_real_server",
-        vec![plain.clone(), server(VS, &tcp(""), &(two() + &real("203.0.113.13 80", "weight 4")))],
+        vec![
+            plain.clone(),
+            server(VS, &tcp(""), &(two_reals() + &real("203.0.113.13 80", "weight 4"))),
+        ],
     );
     add("reload_removes_real_server", vec![plain.clone(), server(VS, &tcp(""), &real(R1, ""))]);
     add(
@@ -225,8 +228,8 @@ pub(crate) fn all() -> Vec<Case> {
         "reload_changes_persistence",
         vec![
             plain.clone(),
-            server(VS, &tcp("persistence_timeout 90"), &two()),
-            server(VS, &tcp("persistence_timeout 30"), &two()),
+            server(VS, &tcp("persistence_timeout 90"), &two_reals()),
+            server(VS, &tcp("persistence_timeout 30"), &two_reals()),
             plain.clone(),
         ],
     );
@@ -234,24 +237,31 @@ pub(crate) fn all() -> Vec<Case> {
         "reload_changes_method",
         vec![
             plain.clone(),
-            server(VS, direct, &two()),
-            server(VS, "lb_algo rr\n  lvs_method TUN type gue port 6080\n  protocol TCP", &two()),
+            server(VS, direct, &two_reals()),
+            server(
+                VS,
+                "lb_algo rr\n  lvs_method TUN type gue port 6080\n  protocol TCP",
+                &two_reals(),
+            ),
         ],
     );
     add(
         "reload_adds_virtual_server",
         vec![
             plain.clone(),
-            plain.clone() + &server("198.51.100.100 443", &tcp(""), &two()),
+            plain.clone() + &server("198.51.100.100 443", &tcp(""), &two_reals()),
             plain.clone(),
         ],
     );
     add(
         "reload_changes_protocol",
-        vec![plain.clone(), server(VS, "lb_algo rr\n  lb_kind NAT\n  protocol UDP", &two())],
+        vec![plain.clone(), server(VS, "lb_algo rr\n  lb_kind NAT\n  protocol UDP", &two_reals())],
     );
-    add("reload_changes_port", vec![plain.clone(), server("198.51.100.100 81", &tcp(""), &two())]);
-    add("reload_adds_sorry_server", vec![plain.clone(), server(VS, &sorry, &two()), plain]);
+    add(
+        "reload_changes_port",
+        vec![plain.clone(), server("198.51.100.100 81", &tcp(""), &two_reals())],
+    );
+    add("reload_adds_sorry_server", vec![plain.clone(), server(VS, &sorry, &two_reals()), plain]);
     add(
         "reload_adds_group_member",
         vec![
@@ -263,7 +273,7 @@ pub(crate) fn all() -> Vec<Case> {
 }
 
 /// The files of `directory` that have virtual servers, by name.
-pub(crate) fn of(directory: &Path) -> Vec<Case> {
+pub(crate) fn from_directory(directory: &Path) -> Vec<Case> {
     let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
     let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();

@@ -6,8 +6,8 @@ use lab::journal::wait_until;
 
 use crate::balancing::Scenario;
 use crate::balancing::cases::{real, server};
-use crate::balancing::play::{GLOBAL, LIMIT, Play};
-use crate::balancing::server::{Manner, Tcp, Udp, http};
+use crate::balancing::harness::{GLOBAL, Harness, LIMIT};
+use crate::balancing::server::{Behavior, Tcp, Udp, http};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -29,14 +29,14 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario::new("file", file),
         Scenario::new("two_checks_of_one_server", two_checks),
         Scenario::new("retries", retries),
-        Scenario::new("elsewhere", elsewhere),
+        Scenario::new("elsewhere", other_address),
         Scenario::new("lenient", lenient).standfast_only(),
         Scenario::new("failure_is_explained", explained).standfast_only(),
     ]
 }
 
 /// One real server that is checked every second. It is down until its first check.
-struct Watched {
+struct CheckedServer {
     downs: usize,
     ups: usize,
 }
@@ -44,335 +44,338 @@ struct Watched {
 const RS: &str = "RS [203.0.113.11]:tcp:80 [198.51.100.100]:tcp:80";
 const LINE: &str = "-r 203.0.113.11:80 -m -w 9";
 
-impl Watched {
+impl CheckedServer {
     /// Starts the daemon with `check` as the real server's checks. `before` goes at the top of the file.
-    fn begin(play: &mut Play, before: &str, check: &str) -> Self {
-        Self::begin_with(play, "alpha", before, check)
+    fn start(harness: &mut Harness, before: &str, check: &str) -> Self {
+        Self::start_with(harness, "alpha", before, check)
     }
 
-    /// As [`Watched::begin`], with `start` instead of `alpha`.
-    fn begin_with(play: &mut Play, start: &str, before: &str, check: &str) -> Self {
+    /// As [`CheckedServer::start`], with `start` instead of `alpha`.
+    fn start_with(harness: &mut Harness, start: &str, before: &str, check: &str) -> Self {
         let block = format!(
-            "weight 9\n    notify_up \"/run/tell.sh up 'a b' c\"\n    \
-             notify_down \"/run/tell.sh down\"\n    {check}"
+            "weight 9\n    notify_up \"/run/notify.sh up 'a b' c\"\n    \
+             notify_down \"/run/notify.sh down\"\n    {check}"
         );
         let settings = format!(
             "delay_loop 1\n  lb_algo rr\n  lb_kind NAT\n  protocol TCP\n  {start}\n  warmup 0"
         );
         let virtual_server =
             server("198.51.100.100 80", &settings, &real("203.0.113.11 80", &block));
-        play.start(&format!("{GLOBAL}{before}{virtual_server}"));
+        harness.start(&format!("{GLOBAL}{before}{virtual_server}"));
         Self { downs: 0, ups: 0 }
     }
 
     /// Waits until the check passes and the server is added.
     #[track_caller]
-    fn returns(&mut self, play: &mut Play, why: &str) {
+    fn expect_up(&mut self, harness: &mut Harness, why: &str) {
         self.ups += 1;
-        play.told(&format!("{RS} UP"), self.ups);
-        play.has(LINE);
-        play.note(format!("up: {why}"));
+        harness.count(&format!("{RS} UP"), self.ups);
+        harness.wait_for_entry(LINE);
+        harness.note(format!("up: {why}"));
     }
 
     /// Waits until the check fails and the server is removed.
     #[track_caller]
-    fn fails(&mut self, play: &mut Play, why: &str) {
+    fn expect_down(&mut self, harness: &mut Harness, why: &str) {
         self.downs += 1;
-        play.told(&format!("{RS} DOWN"), self.downs);
-        play.has_no("203.0.113.11");
-        play.note(format!("down: {why}"));
+        harness.count(&format!("{RS} DOWN"), self.downs);
+        harness.wait_for_no_entry("203.0.113.11");
+        harness.note(format!("down: {why}"));
     }
 
     /// Asserts that the state does not change during the next checks.
     #[track_caller]
-    fn stays(&self, play: &mut Play, why: &str) {
-        play.quiet();
-        let fifo = play.fifo();
-        let told = |end: &str| fifo.iter().filter(|line| **line == format!("{RS} {end}")).count();
-        assert_eq!((told("UP"), told("DOWN")), (self.ups, self.downs), "{why}: stays as it was");
-        play.note(format!("stays: {why}"));
+    fn expect_no_change(&self, harness: &mut Harness, why: &str) {
+        harness.wait_quiet_period();
+        let fifo = harness.fifo();
+        let count = |end: &str| fifo.iter().filter(|line| **line == format!("{RS} {end}")).count();
+        assert_eq!((count("UP"), count("DOWN")), (self.ups, self.downs), "{why}: stays as it was");
+        harness.note(format!("stays: {why}"));
     }
 
     /// Notes all FIFO lines and script calls, and stops the daemon.
-    fn finish(self, play: &mut Play) {
-        play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
-        play.note_settled("FIFO", Play::fifo);
-        play.stop();
+    fn finish(self, harness: &mut Harness) {
+        harness.note_settled("scripts, sorted", |harness| harness.sorted_scripts(0));
+        harness.note_settled("FIFO", Harness::fifo);
+        harness.stop();
     }
 }
 
 /// Makes the real server drop all TCP, UDP and ICMP packets, or accept them again.
-fn deaf(play: &Play, deaf: bool) {
-    let rules = if deaf {
-        "table inet deaf {\n chain in {\n  type filter hook input priority 0;\n  \
+fn drop_packets(harness: &Harness, is_dropping: bool) {
+    let rules = if is_dropping {
+        "table inet block {\n chain in {\n  type filter hook input priority 0;\n  \
          iifname back meta l4proto { tcp, udp, icmp } drop\n }\n}\n"
     } else {
-        "delete table inet deaf\n"
+        "delete table inet block\n"
     };
-    play.farm().real(1).feed(&["nft", "-f", "-"], rules).expect("nft");
+    harness.farm().real(1).run_with_input(&["nft", "-f", "-"], rules).expect("nft");
 }
 
-fn tcp(play: &mut Play) {
-    play.build(1);
-    let port = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Closes);
-    let mut watched = Watched::begin(play, "", "TCP_CHECK {\n connect_timeout 4\n }");
-    watched.returns(play, "the port is open");
+fn tcp(harness: &mut Harness) {
+    harness.build(1);
+    let port = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Close);
+    let mut checked = CheckedServer::start(harness, "", "TCP_CHECK {\n connect_timeout 4\n }");
+    checked.expect_up(harness, "the port is open");
     drop(port);
-    watched.fails(play, "connection refused");
-    let port = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Resets);
-    watched.returns(play, "the port is open, although connections are reset");
-    deaf(play, true);
-    watched.fails(play, "no answer");
-    deaf(play, false);
-    watched.returns(play, "answers again");
-    play.farm().real(1).command("ip addr del 203.0.113.11/24 dev back").expect("ip");
-    play.run("ip neigh flush dev back");
-    watched.fails(play, "the host is gone");
-    play.farm().real(1).command("ip addr add 203.0.113.11/24 dev back").expect("ip");
-    watched.returns(play, "the host is back");
-    watched.finish(play);
+    checked.expect_down(harness, "connection refused");
+    let port = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Reset);
+    checked.expect_up(harness, "the port is open, although connections are reset");
+    drop_packets(harness, true);
+    checked.expect_down(harness, "no response");
+    drop_packets(harness, false);
+    checked.expect_up(harness, "responds again");
+    harness.farm().real(1).command("ip addr del 203.0.113.11/24 dev back").expect("ip");
+    harness.run("ip neigh flush dev back");
+    checked.expect_down(harness, "the host is gone");
+    harness.farm().real(1).command("ip addr add 203.0.113.11/24 dev back").expect("ip");
+    checked.expect_up(harness, "the host is back");
+    checked.finish(harness);
     drop(port);
 }
 
-fn http_status(play: &mut Play) {
-    play.build(1);
+fn http_status(harness: &mut Harness) {
+    harness.build(1);
     let good = http("200 OK", "hello");
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(good.clone()));
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Respond(good.clone()));
     let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200");
     for status in ["503 Service Unavailable", "404 Not Found", "302 Found"] {
-        server.becomes(Manner::Answers(http(status, "")));
-        watched.fails(play, status);
-        server.becomes(Manner::Answers(good.clone()));
-        watched.returns(play, "200 again");
+        server.set_behavior(Behavior::Respond(http(status, "")));
+        checked.expect_down(harness, status);
+        server.set_behavior(Behavior::Respond(good.clone()));
+        checked.expect_up(harness, "200 again");
     }
-    server.becomes(Manner::Answers(http("204 No Content", "")));
-    watched.stays(play, "204");
-    watched.finish(play);
+    server.set_behavior(Behavior::Respond(http("204 No Content", "")));
+    checked.expect_no_change(harness, "204");
+    checked.finish(harness);
 }
 
 /// Responses that Keepalived 2.2.7 treats as failures.
-fn lenient(play: &mut Play) {
-    play.build(1);
-    let spare = Manner::Answers(b"HTTP/1.0 200\r\n\r\n".to_vec());
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", spare);
+fn lenient(harness: &mut Harness) {
+    harness.build(1);
+    let minimal = Behavior::Respond(b"HTTP/1.0 200\r\n\r\n".to_vec());
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", minimal);
     let several = vec!["220-mail.example.test\r\n220 ESMTP", "250-hello\r\n250 SIZE", "221 bye"];
-    let mail = Tcp::serve(play.farm().real(1), "0.0.0.0:25", Manner::Talks(several));
+    let mail = Tcp::serve(harness.farm().real(1), "0.0.0.0:25", Behavior::Dialogue(several));
     let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n }\n    \
                  SMTP_CHECK {\n connect_port 25\n connect_timeout 60\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200 without a reason, replies of several lines");
-    watched.stays(play, "the same");
-    watched.finish(play);
-    assert!(server.count() > 1 && mail.count() > 1, "both were asked");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200 without a reason, replies of several lines");
+    checked.expect_no_change(harness, "further checks");
+    checked.finish(harness);
+    assert!(server.count() > 1 && mail.count() > 1, "both were checked");
 }
 
-fn http_body(play: &mut Play) {
-    play.build(1);
+fn http_body(harness: &mut Harness) {
+    harness.build(1);
     let good = http("201 Created", "all is well");
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(good.clone()));
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Respond(good.clone()));
     // The MD5 of "all is well".
-    let digest = md5(play, "all is well");
+    let digest = md5(harness, "all is well");
     let check = format!(
         "HTTP_GET {{\n http_protocol 1.1\n url {{\n path /digest\n digest {digest}\n \
          status_code 201\n }}\n connect_timeout 60\n retry 0\n }}"
     );
-    let mut watched = Watched::begin(play, "", &check);
-    watched.returns(play, "the digest is right");
-    server.becomes(Manner::Answers(http("201 Created", "all is bad")));
-    watched.fails(play, "another digest");
-    server.becomes(Manner::Answers(good.clone()));
-    watched.returns(play, "the digest is right again");
-    server.becomes(Manner::Answers(http("200 OK", "all is well")));
-    watched.fails(play, "another status");
-    server.becomes(Manner::Answers(good));
-    watched.returns(play, "the status is right again");
-    watched.finish(play);
+    let mut checked = CheckedServer::start(harness, "", &check);
+    checked.expect_up(harness, "the digest is right");
+    server.set_behavior(Behavior::Respond(http("201 Created", "all is bad")));
+    checked.expect_down(harness, "another digest");
+    server.set_behavior(Behavior::Respond(good.clone()));
+    checked.expect_up(harness, "the digest is right again");
+    server.set_behavior(Behavior::Respond(http("200 OK", "all is well")));
+    checked.expect_down(harness, "another status");
+    server.set_behavior(Behavior::Respond(good));
+    checked.expect_up(harness, "the status is right again");
+    checked.finish(harness);
 }
 
 /// The MD5 digest of `text`, from `md5sum`.
-fn md5(play: &Play, text: &str) -> String {
-    let sum = play.farm().director().feed(&["md5sum"], text).expect("md5sum");
+fn md5(harness: &Harness, text: &str) -> String {
+    let sum = harness.farm().director().run_with_input(&["md5sum"], text).expect("md5sum");
     sum.split_whitespace().next().expect("a sum").to_owned()
 }
 
-fn http_urls(play: &mut Play) {
-    play.build(1);
+fn http_urls(harness: &mut Harness) {
+    harness.build(1);
     let (yes, no) = (http("200 OK", "fine"), http("500 Broken", ""));
-    let answers =
-        |a: &[u8], b: &[u8]| Manner::AnswersPaths(vec![("/a", a.to_vec()), ("/b", b.to_vec())]);
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", answers(&yes, &no));
+    let by_path =
+        |a: &[u8], b: &[u8]| Behavior::RespondByPath(vec![("/a", a.to_vec()), ("/b", b.to_vec())]);
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", by_path(&yes, &no));
     let check = "HTTP_GET {\n url {\n path /a\n status_code 200\n }\n \
                  url {\n path /b\n status_code 500-599\n }\n connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "both are right");
-    server.becomes(answers(&no, &no));
-    watched.fails(play, "the first is wrong");
-    server.becomes(answers(&yes, &no));
-    watched.returns(play, "the first is right");
-    server.becomes(answers(&yes, &yes));
-    watched.fails(play, "the second is wrong");
-    server.becomes(answers(&yes, &no));
-    watched.returns(play, "both are right again");
-    watched.finish(play);
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "both are right");
+    server.set_behavior(by_path(&no, &no));
+    checked.expect_down(harness, "the first is wrong");
+    server.set_behavior(by_path(&yes, &no));
+    checked.expect_up(harness, "the first is right");
+    server.set_behavior(by_path(&yes, &yes));
+    checked.expect_down(harness, "the second is wrong");
+    server.set_behavior(by_path(&yes, &no));
+    checked.expect_up(harness, "both are right again");
+    checked.finish(harness);
 }
 
-fn http_regex(play: &mut Play) {
-    play.build(1);
-    let server =
-        Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "fine: 42")));
+fn http_regex(harness: &mut Harness) {
+    harness.build(1);
+    let server = Tcp::serve(
+        harness.farm().real(1),
+        "0.0.0.0:80",
+        Behavior::Respond(http("200 OK", "fine: 42")),
+    );
     let check = "HTTP_GET {\n url {\n path /\n regex \"fine: [0-9]+\"\n }\n \
                  connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "matches");
-    server.becomes(Manner::Answers(http("200 OK", "fine: none")));
-    watched.fails(play, "does not match");
-    server.becomes(Manner::Answers(http("200 OK", "now fine: 7")));
-    watched.returns(play, "matches again");
-    watched.finish(play);
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "matches");
+    server.set_behavior(Behavior::Respond(http("200 OK", "fine: none")));
+    checked.expect_down(harness, "does not match");
+    server.set_behavior(Behavior::Respond(http("200 OK", "now fine: 7")));
+    checked.expect_up(harness, "matches again");
+    checked.finish(harness);
 }
 
-fn http_no_regex(play: &mut Play) {
-    play.build(1);
+fn http_no_regex(harness: &mut Harness) {
+    harness.build(1);
     let server =
-        Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "fine")));
+        Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Respond(http("200 OK", "fine")));
     let check = "HTTP_GET {\n url {\n path /\n regex broken\n regex_no_match\n }\n \
                  connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "does not match");
-    server.becomes(Manner::Answers(http("200 OK", "is broken")));
-    watched.fails(play, "matches");
-    server.becomes(Manner::Answers(http("200 OK", "is mended")));
-    watched.returns(play, "does not match again");
-    watched.finish(play);
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "does not match");
+    server.set_behavior(Behavior::Respond(http("200 OK", "is broken")));
+    checked.expect_down(harness, "matches");
+    server.set_behavior(Behavior::Respond(http("200 OK", "is fixed")));
+    checked.expect_up(harness, "does not match again");
+    checked.finish(harness);
 }
 
-fn http_connections(play: &mut Play) {
-    play.build(1);
-    let good = Manner::Answers(http("200 OK", "hello"));
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
+fn http_connections(harness: &mut Harness) {
+    harness.build(1);
+    let good = Behavior::Respond(http("200 OK", "hello"));
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", good.clone());
     let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 4\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200");
-    for (why, manner) in [
-        ("closes without an answer", Manner::Closes),
-        ("resets", Manner::Resets),
-        ("never answers", Manner::Silent),
-        ("answers something else", Manner::Says(b"SSH-2.0-nonsense\r\n".to_vec())),
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200");
+    for (why, behavior) in [
+        ("closes without a response", Behavior::Close),
+        ("resets", Behavior::Reset),
+        ("never responds", Behavior::Silent),
+        ("sends another protocol", Behavior::Send(b"SSH-2.0-nonsense\r\n".to_vec())),
     ] {
-        server.becomes(manner);
-        watched.fails(play, why);
-        server.becomes(good.clone());
-        watched.returns(play, "200 again");
+        server.set_behavior(behavior);
+        checked.expect_down(harness, why);
+        server.set_behavior(good.clone());
+        checked.expect_up(harness, "200 again");
     }
     drop(server);
-    watched.fails(play, "connection refused");
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good);
-    watched.returns(play, "200 at last");
-    watched.finish(play);
+    checked.expect_down(harness, "connection refused");
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", good);
+    checked.expect_up(harness, "200 at last");
+    checked.finish(harness);
     drop(server);
 }
 
-fn ssl(play: &mut Play) {
+fn ssl(harness: &mut Harness) {
     // The first random number of a process takes many seconds in the emulated machine: ours here, and the
     // daemon's within `connect_timeout`.
     let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
     random.fill(&mut [0]).expect("a random number");
-    play.build(1);
-    let good = Manner::AnswersSecurely(http("200 OK", "hello"));
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
+    harness.build(1);
+    let good = Behavior::RespondOverTls(http("200 OK", "hello"));
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", good.clone());
     let check = "SSL_GET {\n enable_sni\n url {\n path /\n virtualhost www.example.test\n }\n \
                  connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200");
-    for (why, manner) in [
-        ("503", Manner::AnswersSecurely(http("503 Busy", ""))),
-        ("does not speak TLS", Manner::Says(b"HTTP/1.0 200 OK\r\n\r\n".to_vec())),
-        ("closes", Manner::Closes),
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200");
+    for (why, behavior) in [
+        ("503", Behavior::RespondOverTls(http("503 Busy", ""))),
+        ("does not speak TLS", Behavior::Send(b"HTTP/1.0 200 OK\r\n\r\n".to_vec())),
+        ("closes", Behavior::Close),
     ] {
-        server.becomes(manner);
-        watched.fails(play, why);
-        server.becomes(good.clone());
-        watched.returns(play, "200 again");
+        server.set_behavior(behavior);
+        checked.expect_down(harness, why);
+        server.set_behavior(good.clone());
+        checked.expect_up(harness, "200 again");
     }
-    watched.finish(play);
+    checked.finish(harness);
 }
 
-fn smtp(play: &mut Play) {
-    play.build(1);
-    let good = Manner::Talks(vec!["220 mail.example.test ESMTP", "250 hello", "221 bye"]);
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
+fn smtp(harness: &mut Harness) {
+    harness.build(1);
+    let good = Behavior::Dialogue(vec!["220 mail.example.test ESMTP", "250 hello", "221 bye"]);
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", good.clone());
     let check = "SMTP_CHECK {\n helo_name me.example.test\n connect_timeout 4\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "220, 250");
-    for (why, manner) in [
-        ("554 instead of a greeting", Manner::Talks(vec!["554 no service"])),
-        ("HELO refused", Manner::Talks(vec!["220 hello", "550 who are you", "221 bye"])),
-        ("closes", Manner::Closes),
-        ("says nothing", Manner::Silent),
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "220, 250");
+    for (why, behavior) in [
+        ("554 instead of a greeting", Behavior::Dialogue(vec!["554 no service"])),
+        ("HELO refused", Behavior::Dialogue(vec!["220 hello", "550 who are you", "221 bye"])),
+        ("closes", Behavior::Close),
+        ("sends nothing", Behavior::Silent),
     ] {
-        server.becomes(manner);
-        watched.fails(play, why);
-        server.becomes(good.clone());
-        watched.returns(play, "220, 250 again");
+        server.set_behavior(behavior);
+        checked.expect_down(harness, why);
+        server.set_behavior(good.clone());
+        checked.expect_up(harness, "220, 250 again");
     }
-    watched.finish(play);
+    checked.finish(harness);
 }
 
 /// A DNS response to `query` with this RCODE. It repeats the question section.
-fn dns_answer(question: &[u8], code: u8) -> Option<Vec<u8>> {
-    let mut answer = question.to_vec();
-    *answer.get_mut(2)? |= 0x80;
-    *answer.get_mut(3)? = 0x80 | code;
-    Some(answer)
+fn dns_response(query: &[u8], code: u8) -> Option<Vec<u8>> {
+    let mut response = query.to_vec();
+    *response.get_mut(2)? |= 0x80;
+    *response.get_mut(3)? = 0x80 | code;
+    Some(response)
 }
 
-fn dns(play: &mut Play) {
-    play.build(1);
-    let server = Udp::serve(play.farm().real(1), "0.0.0.0:53", |it| dns_answer(it, 0));
+fn dns(harness: &mut Harness) {
+    harness.build(1);
+    let server = Udp::serve(harness.farm().real(1), "0.0.0.0:53", |it| dns_response(it, 0));
     let check = "DNS_CHECK {\n type A\n name www.example.test\n connect_port 53\n \
                  connect_timeout 4\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "an answer");
-    server.becomes(|it| dns_answer(it, 2));
-    watched.fails(play, "SERVFAIL");
-    server.becomes(|it| dns_answer(it, 0));
-    watched.returns(play, "an answer again");
-    server.becomes(|it| dns_answer(it, 3));
-    watched.fails(play, "NXDOMAIN");
-    server.becomes(|it| dns_answer(it, 0));
-    watched.returns(play, "an answer once more");
-    server.becomes(|_| None);
-    watched.fails(play, "no answer");
-    server.becomes(|it| dns_answer(it, 0));
-    watched.returns(play, "an answer at last");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "a response");
+    server.set_behavior(|it| dns_response(it, 2));
+    checked.expect_down(harness, "SERVFAIL");
+    server.set_behavior(|it| dns_response(it, 0));
+    checked.expect_up(harness, "a response again");
+    server.set_behavior(|it| dns_response(it, 3));
+    checked.expect_down(harness, "NXDOMAIN");
+    server.set_behavior(|it| dns_response(it, 0));
+    checked.expect_up(harness, "a response once more");
+    server.set_behavior(|_| None);
+    checked.expect_down(harness, "no response");
+    server.set_behavior(|it| dns_response(it, 0));
+    checked.expect_up(harness, "a response at last");
     drop(server);
-    watched.fails(play, "the port is closed");
-    watched.finish(play);
+    checked.expect_down(harness, "the port is closed");
+    checked.finish(harness);
 }
 
-fn udp(play: &mut Play) {
-    play.build(1);
-    let server = Udp::serve(play.farm().real(1), "0.0.0.0:5000", |_| None);
+fn udp(harness: &mut Harness) {
+    harness.build(1);
+    let server = Udp::serve(harness.farm().real(1), "0.0.0.0:5000", |_| None);
     let check = "UDP_CHECK {\n connect_port 5000\n connect_timeout 4\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "nobody objects");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "no ICMP error");
     drop(server);
-    watched.fails(play, "the port is closed");
-    let server = Udp::serve(play.farm().real(1), "0.0.0.0:5000", |_| None);
-    watched.returns(play, "nobody objects again");
+    checked.expect_down(harness, "the port is closed");
+    let server = Udp::serve(harness.farm().real(1), "0.0.0.0:5000", |_| None);
+    checked.expect_up(harness, "no ICMP error again");
     assert!(server.count() > 0, "a datagram came");
-    watched.finish(play);
+    checked.finish(harness);
 }
 
-fn udp_reply(play: &mut Play) {
-    play.build(1);
-    let server = Udp::serve(play.farm().real(1), "0.0.0.0:5000", |_| Some(vec![1, 2, 0x3f, 4]));
+fn udp_reply(harness: &mut Harness) {
+    harness.build(1);
+    let server = Udp::serve(harness.farm().real(1), "0.0.0.0:5000", |_| Some(vec![1, 2, 0x3f, 4]));
     let check = "UDP_CHECK {\n connect_port 5000\n payload 00ff10\n require_reply 01 02 XF 04\n \
                  min_reply_length 4\n max_reply_length 8\n connect_timeout 4\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "the reply matches");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "the reply matches");
     let bad: [(&str, crate::balancing::server::Reply); 4] = [
         ("another reply", |_| Some(vec![1, 3, 0x3f, 4])),
         ("a reply that is too short", |_| Some(vec![1, 2])),
@@ -380,157 +383,159 @@ fn udp_reply(play: &mut Play) {
         ("no reply", |_| None),
     ];
     for (why, reply) in bad {
-        server.becomes(reply);
-        watched.fails(play, why);
-        server.becomes(|sent| (sent == [0, 0xff, 0x10]).then(|| vec![1, 2, 0x7f, 4]));
-        watched.returns(play, "the reply matches again");
+        server.set_behavior(reply);
+        checked.expect_down(harness, why);
+        server.set_behavior(|sent| (sent == [0, 0xff, 0x10]).then(|| vec![1, 2, 0x7f, 4]));
+        checked.expect_up(harness, "the reply matches again");
     }
-    watched.finish(play);
+    checked.finish(harness);
 }
 
-fn ping(play: &mut Play) {
-    play.build(1);
-    let mut watched = Watched::begin(play, "", "PING_CHECK {\n connect_timeout 4\n retry 0\n }");
-    watched.returns(play, "answers");
-    deaf(play, true);
-    watched.fails(play, "does not answer");
-    deaf(play, false);
-    watched.returns(play, "answers again");
-    watched.finish(play);
+fn ping(harness: &mut Harness) {
+    harness.build(1);
+    let mut checked =
+        CheckedServer::start(harness, "", "PING_CHECK {\n connect_timeout 4\n retry 0\n }");
+    checked.expect_up(harness, "responds");
+    drop_packets(harness, true);
+    checked.expect_down(harness, "does not respond");
+    drop_packets(harness, false);
+    checked.expect_up(harness, "responds again");
+    checked.finish(harness);
 }
 
 /// Installs a check script that exits with the status in `/run/code`, or hangs.
-fn scripted(play: &Play, first: &str) {
-    let director = play.farm().director();
+fn install_check_script(harness: &Harness, first: &str) {
+    let director = harness.farm().director();
     let script = "#!/bin/sh\nread code </run/code\n[ $code = hang ] && exec sleep 60\nexit $code\n";
-    director.write("/run/look.sh", script).expect("a script");
+    director.write("/run/check.sh", script).expect("a script");
     director.write("/run/code", &format!("{first}\n")).expect("a file");
 }
 
-fn code(play: &Play, code: &str) {
-    play.farm().director().write("/run/code", &format!("{code}\n")).expect("a file");
+fn set_exit_status(harness: &Harness, code: &str) {
+    harness.farm().director().write("/run/code", &format!("{code}\n")).expect("a file");
 }
 
-fn misc(play: &mut Play) {
-    play.build(1);
-    scripted(play, "0");
+fn misc(harness: &mut Harness) {
+    harness.build(1);
+    install_check_script(harness, "0");
     let check =
-        "MISC_CHECK {\n misc_path \"/run/look.sh 'an argument'\"\n misc_timeout 8\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "0");
+        "MISC_CHECK {\n misc_path \"/run/check.sh 'an argument'\"\n misc_timeout 8\n retry 0\n }";
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "0");
     for bad in ["1", "2", "77", "hang"] {
-        code(play, bad);
-        watched.fails(play, bad);
-        code(play, "0");
-        watched.returns(play, "0 again");
+        set_exit_status(harness, bad);
+        checked.expect_down(harness, bad);
+        set_exit_status(harness, "0");
+        checked.expect_up(harness, "0 again");
     }
-    watched.finish(play);
+    checked.finish(harness);
 }
 
-fn misc_dynamic(play: &mut Play) {
-    play.build(1);
-    scripted(play, "0");
+fn misc_dynamic(harness: &mut Harness) {
+    harness.build(1);
+    install_check_script(harness, "0");
     let check =
-        "MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 60\n misc_dynamic\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "0");
+        "MISC_CHECK {\n misc_path /run/check.sh\n misc_timeout 60\n misc_dynamic\n retry 0\n }";
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "0");
     for (status, weight) in [("12", 10), ("2", 0), ("255", 253), ("0", 9)] {
-        code(play, status);
-        play.has(&format!("-r 203.0.113.11:80 -m -w {weight}"));
-        play.note(format!("status {status}: weight {weight}"));
+        set_exit_status(harness, status);
+        harness.wait_for_entry(&format!("-r 203.0.113.11:80 -m -w {weight}"));
+        harness.note(format!("status {status}: weight {weight}"));
     }
-    code(play, "1");
-    watched.fails(play, "1");
-    code(play, "0");
-    watched.returns(play, "0 again");
-    watched.finish(play);
+    set_exit_status(harness, "1");
+    checked.expect_down(harness, "1");
+    set_exit_status(harness, "0");
+    checked.expect_up(harness, "0 again");
+    checked.finish(harness);
 }
 
-fn file(play: &mut Play) {
-    play.build(1);
-    let director = play.farm().director();
+fn file(harness: &mut Harness) {
+    harness.build(1);
+    let director = harness.farm().director();
     director.write("/run/value", "0\n").expect("a file");
     let track = "track_file F {\n  file /run/value\n  weight 1\n}\n";
     let check = "FILE_CHECK {\n track_file F\n weight 2\n }";
     // With alpha, Keepalived would add the server without a notification.
-    let watched = Watched::begin_with(play, "", track, check);
-    play.has("-r 203.0.113.11:80 -m -w 9");
+    let checked = CheckedServer::start_with(harness, "", track, check);
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 9");
     for (value, weight) in [("5", 19), ("-3", 3), ("-200", 0), ("1", 11), ("0", 9)] {
         // Write in place instead of renaming, as users do.
-        let path = play.farm().director().outside("/run/value");
+        let path = harness.farm().director().outer_path("/run/value");
         std::fs::write(path, format!("{value}\n")).expect("write the file");
-        play.has(&format!("-r 203.0.113.11:80 -m -w {weight}"));
-        play.note(format!("value {value}: weight {weight}"));
+        harness.wait_for_entry(&format!("-r 203.0.113.11:80 -m -w {weight}"));
+        harness.note(format!("value {value}: weight {weight}"));
     }
-    watched.finish(play);
+    checked.finish(harness);
 }
 
-fn two_checks(play: &mut Play) {
-    play.build(1);
-    scripted(play, "0");
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Closes);
+fn two_checks(harness: &mut Harness) {
+    harness.build(1);
+    install_check_script(harness, "0");
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Close);
     let check = "TCP_CHECK {\n connect_timeout 60\n retry 0\n }\n    \
-                 MISC_CHECK {\n misc_path /run/look.sh\n misc_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "both pass");
-    code(play, "1");
-    watched.fails(play, "one fails");
+                 MISC_CHECK {\n misc_path /run/check.sh\n misc_timeout 60\n retry 0\n }";
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "both pass");
+    set_exit_status(harness, "1");
+    checked.expect_down(harness, "one fails");
     drop(server);
-    watched.stays(play, "both fail");
-    code(play, "0");
-    watched.stays(play, "the other fails");
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Closes);
-    watched.returns(play, "both pass again");
-    watched.finish(play);
+    checked.expect_no_change(harness, "both fail");
+    set_exit_status(harness, "0");
+    checked.expect_no_change(harness, "the other fails");
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Close);
+    checked.expect_up(harness, "both pass again");
+    checked.finish(harness);
     drop(server);
 }
 
 /// The server counts its failures itself, because this thread may be delayed for seconds.
-fn retries(play: &mut Play) {
-    play.build(1);
-    let [good, bad] = ["200 OK", "500 No"].map(|status| Manner::Answers(http(status, "")));
-    let bad_for = |looks| Manner::First(looks, Box::new((bad.clone(), good.clone())));
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
+fn retries(harness: &mut Harness) {
+    harness.build(1);
+    let [good, bad] = ["200 OK", "500 No"].map(|status| Behavior::Respond(http(status, "")));
+    let bad_for = |count| Behavior::First(count, Box::new((bad.clone(), good.clone())));
+    let server = Tcp::serve(harness.farm().real(1), "0.0.0.0:80", good.clone());
     let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 3\n \
                  delay_before_retry 1\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200");
-    server.becomes(bad_for(3));
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200");
+    server.set_behavior(bad_for(3));
     let before = server.count();
     let seen = wait_until(LIMIT, || (server.count() > before + 3).then_some(()));
-    assert!(seen.is_some(), "looked four times");
-    watched.stays(play, "500 three times, then 200");
-    server.becomes(bad_for(4));
-    watched.downs += 1;
-    play.told(&format!("{RS} DOWN"), watched.downs);
-    watched.returns(play, "500 four times, then 200 once");
-    watched.finish(play);
+    assert!(seen.is_some(), "checked four times");
+    checked.expect_no_change(harness, "500 three times, then 200");
+    server.set_behavior(bad_for(4));
+    checked.downs += 1;
+    harness.count(&format!("{RS} DOWN"), checked.downs);
+    checked.expect_up(harness, "500 four times, then 200 once");
+    checked.finish(harness);
 }
 
-fn elsewhere(play: &mut Play) {
-    play.build(2);
-    let server = Tcp::serve(play.farm().real(2), "203.0.113.12:8081", Manner::Closes);
+fn other_address(harness: &mut Harness) {
+    harness.build(2);
+    let server = Tcp::serve(harness.farm().real(2), "203.0.113.12:8081", Behavior::Close);
     let check = "TCP_CHECK {\n connect_ip 203.0.113.12\n connect_port 8081\n \
                  bindto 203.0.113.1\n connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "somebody else's port is open");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "the other host's port is open");
     drop(server);
-    watched.fails(play, "somebody else's port is closed");
-    watched.finish(play);
+    checked.expect_down(harness, "the other host's port is closed");
+    checked.finish(harness);
 }
 
-fn explained(play: &mut Play) {
-    play.build(1);
-    let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", Manner::Answers(http("200 OK", "")));
+fn explained(harness: &mut Harness) {
+    harness.build(1);
+    let server =
+        Tcp::serve(harness.farm().real(1), "0.0.0.0:80", Behavior::Respond(http("200 OK", "")));
     let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 0\n }";
-    let mut watched = Watched::begin(play, "", check);
-    watched.returns(play, "200");
-    server.becomes(Manner::Answers(http("503 Busy", "")));
-    watched.fails(play, "503");
-    play.log("HTTP 503, expected 200-299, from 203.0.113.11:80 after ");
+    let mut checked = CheckedServer::start(harness, "", check);
+    checked.expect_up(harness, "200");
+    server.set_behavior(Behavior::Respond(http("503 Busy", "")));
+    checked.expect_down(harness, "503");
+    harness.wait_for_log("HTTP 503, expected 200-299, from 203.0.113.11:80 after ");
     drop(server);
-    play.until("the new reason is told", || {
-        play.try_command("server list --json").filter(|list| list.contains("refused"))
+    harness.until("the new reason is reported", || {
+        harness.try_command("server list --json").filter(|list| list.contains("refused"))
     });
-    watched.finish(play);
+    checked.finish(harness);
 }

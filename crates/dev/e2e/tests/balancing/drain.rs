@@ -2,16 +2,16 @@
 
 use crate::balancing::Scenario;
 use crate::balancing::cases::{real, server};
-use crate::balancing::play::Play;
-use crate::balancing::server::{Manner, Tcp};
-use crate::balancing::traffic::{ask, connect, greeters};
+use crate::balancing::harness::Harness;
+use crate::balancing::server::{Behavior, Tcp};
+use crate::balancing::traffic::{connect, greeters, query_server};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new("drain_waits_for_connections", drained).standfast_only(),
         Scenario::new("drain_ends_at_its_deadline", deadline).standfast_only(),
         Scenario::new("drain_with_hashed_clients", hashed).standfast_only(),
-        Scenario::new("orders_survive", orders).standfast_only(),
+        Scenario::new("overrides_survive", overrides).standfast_only(),
     ]
 }
 
@@ -24,41 +24,41 @@ fn text(weight: u32) -> String {
     server("198.51.100.100 80", "lb_algo rr\n  lb_kind NAT\n  protocol TCP", &reals)
 }
 
-fn drained(play: &mut Play) {
-    play.build(2);
-    let _servers = greeters(play, 2, 80);
-    play.start(&text(3));
-    play.has("203.0.113.12");
-    let (first, name) = connect(play, VS, None);
-    let (second, other) = connect(play, VS, None);
+fn drained(harness: &mut Harness) {
+    harness.build(2);
+    let _servers = greeters(harness, 2, 80);
+    harness.start(&text(3));
+    harness.wait_for_entry("203.0.113.12");
+    let (first, name) = connect(harness, VS, None);
+    let (second, other) = connect(harness, VS, None);
     assert_ne!(name, other, "one connection each");
     let (staying, leaving) = if name == "r1" { (first, second) } else { (second, first) };
-    play.command(&format!("server drain {VS} 203.0.113.11:80"));
-    play.has("-r 203.0.113.11:80 -m -w 0");
+    harness.command(&format!("server drain {VS} 203.0.113.11:80"));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 0");
     for _ in 0..4 {
-        assert_eq!(ask(play, VS, None), "r2", "new connections go elsewhere");
+        assert_eq!(query_server(harness, VS, None), "r2", "new connections go elsewhere");
     }
-    let list = play.command("server list");
+    let list = harness.command("server list");
     assert!(list.contains("203.0.113.11"), "{list}");
     // The server stays in the table as long as its connection is open.
-    play.quiet();
-    play.has("-r 203.0.113.11:80 -m -w 0");
+    harness.wait_quiet_period();
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 0");
     drop(leaving);
-    play.has("-r 203.0.113.11:80 -m -w 0");
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 0");
     drop(staying);
-    play.has_no("203.0.113.11");
-    play.command(&format!("server enable {VS} 203.0.113.11:80"));
-    play.has("-r 203.0.113.11:80 -m -w 3");
-    play.stop();
+    harness.wait_for_no_entry("203.0.113.11");
+    harness.command(&format!("server enable {VS} 203.0.113.11:80"));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 3");
+    harness.stop();
 }
 
 /// With a hashing scheduler, the clients of a drained server go to other servers and none is refused.
-fn hashed(play: &mut Play) {
-    play.build(3);
-    let _servers = greeters(play, 3, 80);
+fn hashed(harness: &mut Harness) {
+    harness.build(3);
+    let _servers = greeters(harness, 3, 80);
     let clients: Vec<String> = (200..212).map(|host| format!("198.51.100.{host}")).collect();
     for client in &clients {
-        play.farm().client().command(&format!("ip addr add {client}/32 dev front")).expect("ip");
+        harness.farm().client().command(&format!("ip addr add {client}/32 dev front")).expect("ip");
     }
     let reals: String =
         (1..=3).map(|number| real(&format!("203.0.113.1{number} 80"), "weight 1")).collect();
@@ -67,67 +67,68 @@ fn hashed(play: &mut Play) {
         let settings = format!("lb_algo {scheduler}\n  lb_kind NAT\n  protocol TCP");
         server(&at.replace(':', " "), &settings, &reals)
     });
-    play.start(&text.concat());
-    play.table_until("all destinations", |lines| {
+    harness.start(&text.concat());
+    harness.table_until("all destinations", |lines| {
         lines.iter().filter(|line| line.starts_with("-a")).count() == 6
     });
     for (at, scheduler) in schedulers {
-        let open: Vec<_> = clients.iter().map(|client| connect(play, at, Some(client))).collect();
-        assert!(open.iter().any(|(_, name)| name == "r1"), "{scheduler}: one of them has it");
-        let told = play.command(&format!("server drain {at} 203.0.113.11:80"));
-        assert!(told.contains("go to the other servers"), "{told}");
+        let open: Vec<_> =
+            clients.iter().map(|client| connect(harness, at, Some(client))).collect();
+        assert!(open.iter().any(|(_, name)| name == "r1"), "{scheduler}: a client uses r1");
+        let output = harness.command(&format!("server drain {at} 203.0.113.11:80"));
+        assert!(output.contains("go to the other servers"), "{output}");
         for client in &clients {
-            assert_ne!(ask(play, at, Some(client)), "r1", "{scheduler}: {client}");
+            assert_ne!(query_server(harness, at, Some(client)), "r1", "{scheduler}: {client}");
         }
         // Open connections stay with their server.
-        play.has("-r 203.0.113.11:80 -m -w 0");
+        harness.wait_for_entry("-r 203.0.113.11:80 -m -w 0");
         drop(open);
-        play.command(&format!("server enable {at} 203.0.113.11:80"));
+        harness.command(&format!("server enable {at} 203.0.113.11:80"));
     }
-    play.stop();
+    harness.stop();
 }
 
-fn deadline(play: &mut Play) {
-    play.build(2);
-    let _servers = greeters(play, 2, 80);
-    play.start(&text(3));
-    play.has("203.0.113.12");
-    let open: Vec<_> = (0..2).map(|_| connect(play, VS, None)).collect();
-    play.command(&format!("server drain {VS} 203.0.113.11:80 --deadline 2s"));
-    play.has_no("203.0.113.11");
-    assert_eq!(ask(play, VS, None), "r2");
+fn deadline(harness: &mut Harness) {
+    harness.build(2);
+    let _servers = greeters(harness, 2, 80);
+    harness.start(&text(3));
+    harness.wait_for_entry("203.0.113.12");
+    let open: Vec<_> = (0..2).map(|_| connect(harness, VS, None)).collect();
+    harness.command(&format!("server drain {VS} 203.0.113.11:80 --deadline 2s"));
+    harness.wait_for_no_entry("203.0.113.11");
+    assert_eq!(query_server(harness, VS, None), "r2");
     drop(open);
-    play.stop();
+    harness.stop();
 }
 
-fn orders(play: &mut Play) {
-    play.build(2);
+fn overrides(harness: &mut Harness) {
+    harness.build(2);
     let _servers: Vec<Tcp> = (1..=2)
-        .map(|number| Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Echoes))
+        .map(|number| Tcp::serve(harness.farm().real(number), "0.0.0.0:80", Behavior::Echo))
         .collect();
-    play.start(&text(3));
-    play.has("203.0.113.12");
-    play.command(&format!("server weight {VS} 203.0.113.11:80 8"));
-    play.has("-r 203.0.113.11:80 -m -w 8");
-    play.command(&format!("server disable {VS} 203.0.113.12:80"));
-    play.has_no("203.0.113.12");
-    let table = play.table();
-    play.kill_balancer();
+    harness.start(&text(3));
+    harness.wait_for_entry("203.0.113.12");
+    harness.command(&format!("server weight {VS} 203.0.113.11:80 8"));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 8");
+    harness.command(&format!("server disable {VS} 203.0.113.12:80"));
+    harness.wait_for_no_entry("203.0.113.12");
+    let table = harness.table();
+    harness.kill_balancer();
     // The new process responds once it has started.
-    play.until("the successor answers", || play.try_command("server list"));
-    assert_eq!(play.table(), table, "the orders survive a crash");
+    harness.until("the new process responds", || harness.try_command("server list"));
+    assert_eq!(harness.table(), table, "the overrides survive a crash");
     // The other servers of the virtual server still follow the file.
     let third = real("203.0.113.13 80", "weight 5");
     let more = text(4)
         .replace("  real_server 203.0.113.12", &format!("{third}  real_server 203.0.113.12"));
-    play.reload(&more);
-    play.has("-r 203.0.113.13:80 -m -w 5");
-    play.has("-r 203.0.113.11:80 -m -w 8");
-    play.has_no("203.0.113.12");
-    play.command(&format!("server weight {VS} 203.0.113.11:80 default"));
-    play.has("-r 203.0.113.11:80 -m -w 4");
-    play.command(&format!("server enable {VS} 203.0.113.12:80"));
-    play.has("-r 203.0.113.12:80 -m -w 4");
-    play.stop();
-    assert!(play.table().is_empty(), "gone at the end");
+    harness.reload(&more);
+    harness.wait_for_entry("-r 203.0.113.13:80 -m -w 5");
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 8");
+    harness.wait_for_no_entry("203.0.113.12");
+    harness.command(&format!("server weight {VS} 203.0.113.11:80 default"));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 4");
+    harness.command(&format!("server enable {VS} 203.0.113.12:80"));
+    harness.wait_for_entry("-r 203.0.113.12:80 -m -w 4");
+    harness.stop();
+    assert!(harness.table().is_empty(), "the table is empty after the stop");
 }

@@ -51,12 +51,12 @@ fn or_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
 }
 
 /// A line diff: common lines start with a space, and the others with `-` or `+`.
-fn differences(theirs: &[&str], ours: &[&str]) -> String {
+fn differences(expected: &[&str], actual: &[&str]) -> String {
     // The length of the longest common subsequence of each pair of suffixes.
-    let mut common = vec![vec![0_usize; ours.len() + 1]; theirs.len() + 1];
-    for left in (0..theirs.len()).rev() {
-        for right in (0..ours.len()).rev() {
-            common[left][right] = if theirs[left] == ours[right] {
+    let mut common = vec![vec![0_usize; actual.len() + 1]; expected.len() + 1];
+    for left in (0..expected.len()).rev() {
+        for right in (0..actual.len()).rev() {
+            common[left][right] = if expected[left] == actual[right] {
                 common[left + 1][right + 1] + 1
             } else {
                 common[left + 1][right].max(common[left][right + 1])
@@ -64,19 +64,19 @@ fn differences(theirs: &[&str], ours: &[&str]) -> String {
         }
     }
     let (mut left, mut right, mut text) = (0, 0, String::new());
-    while left < theirs.len() || right < ours.len() {
+    while left < expected.len() || right < actual.len() {
         let (sign, line) =
-            if left < theirs.len() && right < ours.len() && theirs[left] == ours[right] {
+            if left < expected.len() && right < actual.len() && expected[left] == actual[right] {
                 (left, right) = (left + 1, right + 1);
-                (' ', &ours[right - 1])
-            } else if right == ours.len()
-                || (left < theirs.len() && common[left + 1][right] >= common[left][right + 1])
+                (' ', &actual[right - 1])
+            } else if right == actual.len()
+                || (left < expected.len() && common[left + 1][right] >= common[left][right + 1])
             {
                 left += 1;
-                ('-', &theirs[left - 1])
+                ('-', &expected[left - 1])
             } else {
                 right += 1;
-                ('+', &ours[right - 1])
+                ('+', &actual[right - 1])
             };
         text += &format!("  {sign} {line}\n");
     }

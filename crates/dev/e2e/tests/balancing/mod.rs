@@ -19,8 +19,8 @@ mod cases;
 mod checks;
 mod drain;
 mod expected;
+mod harness;
 mod marks;
-mod play;
 mod reload;
 mod server;
 mod snmp;
@@ -46,7 +46,7 @@ use lab::vm::{self, Size};
 use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::json;
 
-use self::play::Play;
+use self::harness::Harness;
 
 /// The virtual machine is small because the scenarios mostly wait.
 const SIZE: Size = Size { memory: 2048, processors: 2, limit: Duration::from_secs(1800) };
@@ -55,7 +55,7 @@ const SIZE: Size = Size { memory: 2048, processors: 2, limit: Duration::from_sec
 const THREADS: usize = 12;
 
 /// How long the outer run waits for one result. It exceeds the machine's time limit.
-const PATIENCE: Duration = Duration::from_secs(1900);
+const RESULT_TIMEOUT: Duration = Duration::from_secs(1900);
 
 /// If this variable is set, the notes are printed.
 const NOTES: &str = "STANDFAST_NOTES";
@@ -66,11 +66,11 @@ const RESULT: &str = "@result ";
 /// A test, and what its notes are compared with.
 pub(crate) struct Scenario {
     name: String,
-    play: Box<dyn Fn(&mut Play) + Send + Sync>,
+    body: Box<dyn Fn(&mut Harness) + Send + Sync>,
     reference: Reference,
 }
 
-/// What the notes of a scenario ([`Play::note`]) are compared with.
+/// What the notes of a scenario ([`Harness::note`]) are compared with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reference {
     /// Keepalived's notes in `expected/`.
@@ -85,9 +85,9 @@ impl Scenario {
     /// A scenario for both programs, whose notes must match the recorded ones.
     pub(crate) fn new(
         name: impl Into<String>,
-        play: impl Fn(&mut Play) + Send + Sync + 'static,
+        body: impl Fn(&mut Harness) + Send + Sync + 'static,
     ) -> Self {
-        Self { name: name.into(), play: Box::new(play), reference: Reference::Recorded }
+        Self { name: name.into(), body: Box::new(body), reference: Reference::Recorded }
     }
 
     /// Runs the scenario only with Standfast.
@@ -156,7 +156,7 @@ fn outer(mut arguments: Arguments) -> Outcome<ExitCode> {
 
 /// A message from the inner run.
 #[derive(Clone)]
-enum Told {
+enum Message {
     /// The notes of a scenario, or why it failed.
     Result {
         name: String,
@@ -166,14 +166,14 @@ enum Told {
 }
 
 /// Starts the inner run with the arguments of this one.
-fn start() -> Journal<Told> {
+fn start() -> Journal<Message> {
     let results = Journal::default();
-    let told = results.clone();
+    let sender = results.clone();
     thread::spawn(move || {
-        let words: Vec<String> = std::env::args().skip(1).collect();
+        let args: Vec<String> = std::env::args().skip(1).collect();
         let mut last = Vec::new();
         let size = Size { limit: SIZE.limit + soak::duration(), ..SIZE };
-        let status = vm::again(size, &words, |line| {
+        let status = vm::rerun(size, &args, |line| {
             if std::env::var_os(NOTES).is_some() {
                 eprintln!("{line}");
             }
@@ -184,33 +184,33 @@ fn start() -> Journal<Told> {
                 last.drain(..surplus);
                 return;
             };
-            told.push(result);
+            sender.push(result);
         });
         let end = match status {
             Ok(status) => format!("the machine ended with {status}"),
             Err(error) => error.to_string(),
         };
-        told.push(Told::Ended(format!("{end}; its last words:\n{}", last.join("\n"))));
+        sender.push(Message::Ended(format!("{end}; its last output:\n{}", last.join("\n"))));
     });
     results
 }
 
-fn read(text: &str) -> Option<Told> {
+fn read(text: &str) -> Option<Message> {
     let value: serde_json::Value = serde_json::from_str(text).ok()?;
     let field = |name: &str| value[name].as_str().map(str::to_owned);
     let notes = field("notes").map(Ok).or_else(|| field("failure").map(Err))?;
-    Some(Told::Result { name: field("name")?, notes })
+    Some(Message::Result { name: field("name")?, notes })
 }
 
-fn await_result(results: &Journal<Told>, wanted: &str) -> Result<String, String> {
-    let answer = results.wait(PATIENCE + soak::duration(), |all| {
-        all.iter().find_map(|told| match told {
-            Told::Result { name, notes } if name == wanted => Some(notes.clone()),
-            Told::Ended(how) => Some(Err(how.clone())),
-            Told::Result { .. } => None,
+fn await_result(results: &Journal<Message>, wanted: &str) -> Result<String, String> {
+    let result = results.wait(RESULT_TIMEOUT + soak::duration(), |all| {
+        all.iter().find_map(|message| match message {
+            Message::Result { name, notes } if name == wanted => Some(notes.clone()),
+            Message::Ended(how) => Some(Err(how.clone())),
+            Message::Result { .. } => None,
         })
     });
-    answer.unwrap_or_else(|| Err("no result".to_owned()))
+    result.unwrap_or_else(|| Err("no result".to_owned()))
 }
 
 /// Runs the scenarios and prints a line for each result.
@@ -272,22 +272,22 @@ const MODULES: &[&str] = &[
 fn notes(scenario: &Scenario, subject: &Subject) -> Outcome<String> {
     match scenario.reference {
         Reference::Recorded if Mode::current() != Mode::Record => {
-            played(scenario, subject, Some(&expected::read(&scenario.name)?))
+            run_scenario(scenario, subject, Some(&expected::read(&scenario.name)?))
         }
-        Reference::Recorded => played(scenario, subject, None),
+        Reference::Recorded => run_scenario(scenario, subject, None),
         Reference::Live => {
-            let theirs = played(scenario, &e2e::keepalived()?, None)?;
-            let ours = played(scenario, subject, Some(&theirs))?;
+            let theirs = run_scenario(scenario, &e2e::keepalived()?, None)?;
+            let ours = run_scenario(scenario, subject, Some(&theirs))?;
             expected::compare(&theirs, &ours)?;
             Ok(ours)
         }
-        Reference::None => played(scenario, subject, Some("")),
+        Reference::None => run_scenario(scenario, subject, Some("")),
     }
 }
 
-fn played(scenario: &Scenario, subject: &Subject, expected: Option<&str>) -> Outcome<String> {
-    let mut play = Play::new(subject, expected);
-    e2e::catch(|| (scenario.play)(&mut play))
-        .map_err(|message| format!("({subject}) {message}\n{}", play.story()))?;
-    Ok(play.into_notes())
+fn run_scenario(scenario: &Scenario, subject: &Subject, expected: Option<&str>) -> Outcome<String> {
+    let mut harness = Harness::new(subject, expected);
+    e2e::catch(|| (scenario.body)(&mut harness))
+        .map_err(|message| format!("({subject}) {message}\n{}", harness.diagnostics()))?;
+    Ok(harness.into_notes())
 }

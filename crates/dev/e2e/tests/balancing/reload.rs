@@ -11,9 +11,9 @@ use lab::farm::VIP;
 
 use crate::balancing::Scenario;
 use crate::balancing::cases::{real, server};
-use crate::balancing::play::{GLOBAL, Play};
-use crate::balancing::server::{Manner, Tcp};
-use crate::balancing::traffic::echoed;
+use crate::balancing::harness::{GLOBAL, Harness};
+use crate::balancing::server::{Behavior, Tcp};
+use crate::balancing::traffic::echo_round_trip;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -28,8 +28,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn checked(number: usize, weight: u32) -> String {
     let block = format!(
-        "weight {weight}\n    notify_up \"/run/tell.sh up r{number}\"\n    \
-         notify_down \"/run/tell.sh down r{number}\"\n    TCP_CHECK {{\n      \
+        "weight {weight}\n    notify_up \"/run/notify.sh up r{number}\"\n    \
+         notify_down \"/run/notify.sh down r{number}\"\n    TCP_CHECK {{\n      \
          connect_timeout 60\n      retry 0\n      warmup 0\n    }}"
     );
     real(&format!("203.0.113.1{number} 80"), &block)
@@ -50,16 +50,16 @@ struct Traffic {
 
 impl Traffic {
     /// Opens `count` long-lived connections and starts a stream of short ones.
-    fn begin(play: &Play, count: usize) -> Self {
+    fn start(harness: &Harness, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let opened = Arc::new(AtomicUsize::new(0));
         let mut threads = Vec::new();
         for _ in 0..count {
-            let mut stream = open(play).expect("a connection");
+            let mut stream = open(harness).expect("a connection");
             let stop = Arc::clone(&stop);
             threads.push(thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
-                    echoed(&mut stream, b"still there?")
+                    echo_round_trip(&mut stream, b"still there?")
                         .map_err(|error| format!("long: {error}"))?;
                     thread::sleep(Duration::from_millis(50));
                 }
@@ -67,28 +67,29 @@ impl Traffic {
             }));
         }
         // New connections are opened by a thread of the client's machine.
-        let (halt, counter) = (Arc::clone(&stop), Arc::clone(&opened));
-        let dialler = play.farm().client().run(move || {
+        let (thread_stop, counter) = (Arc::clone(&stop), Arc::clone(&opened));
+        let connector = harness.farm().client().run(move || {
             thread::spawn(move || {
-                while !halt.load(Ordering::Relaxed) {
+                while !thread_stop.load(Ordering::Relaxed) {
                     let attempt = TcpStream::connect_timeout(&target(), Duration::from_secs(20));
                     let mut stream = attempt.map_err(|error| format!("connect: {error}"))?;
-                    echoed(&mut stream, b"hello").map_err(|error| format!("short: {error}"))?;
+                    echo_round_trip(&mut stream, b"hello")
+                        .map_err(|error| format!("short: {error}"))?;
                     counter.fetch_add(1, Ordering::Relaxed);
                     thread::sleep(Duration::from_millis(20));
                 }
                 Ok(())
             })
         });
-        threads.push(dialler);
+        threads.push(connector);
         Self { stop, opened, threads }
     }
 
     /// Waits for some more short connections.
     #[track_caller]
-    fn goes_on(&self, play: &Play) {
+    fn wait_for_connections(&self, harness: &Harness) {
         let before = self.opened.load(Ordering::Relaxed);
-        play.until("new connections", || {
+        harness.until("new connections", || {
             let broken = self.threads.iter().any(JoinHandle::is_finished);
             (broken || self.opened.load(Ordering::Relaxed) > before + 8).then_some(())
         });
@@ -96,7 +97,7 @@ impl Traffic {
 
     /// Stops the client and asserts that no connection failed.
     #[track_caller]
-    fn end(self) {
+    fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             let result = thread.join().unwrap_or_else(|_| Err("panicked".into()));
@@ -109,105 +110,105 @@ fn target() -> std::net::SocketAddr {
     format!("{VIP}:80").parse().expect("an address")
 }
 
-fn open(play: &Play) -> std::io::Result<TcpStream> {
-    play.farm().client().run(|| TcpStream::connect_timeout(&target(), Duration::from_secs(20)))
+fn open(harness: &Harness) -> std::io::Result<TcpStream> {
+    harness.farm().client().run(|| TcpStream::connect_timeout(&target(), Duration::from_secs(20)))
 }
 
-fn echoes(play: &Play, count: usize) -> Vec<Tcp> {
+fn echoes(harness: &Harness, count: usize) -> Vec<Tcp> {
     (1..=count)
-        .map(|number| Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Echoes))
+        .map(|number| Tcp::serve(harness.farm().real(number), "0.0.0.0:80", Behavior::Echo))
         .collect()
 }
 
-fn under_traffic(play: &mut Play) {
-    play.build(3);
-    let _servers = echoes(play, 3);
+fn under_traffic(harness: &mut Harness) {
+    harness.build(3);
+    let _servers = echoes(harness, 3);
     let two = checked(1, 1) + &checked(2, 1);
-    play.start(&text("", &two));
-    play.has("203.0.113.12");
-    let traffic = Traffic::begin(play, 4);
-    traffic.goes_on(play);
+    harness.start(&text("", &two));
+    harness.wait_for_entry("203.0.113.12");
+    let traffic = Traffic::start(harness, 4);
+    traffic.wait_for_connections(harness);
     let other = server(&format!("{VIP} 443"), "lb_algo rr\n  lb_kind NAT\n  protocol TCP", &two);
     // Reload with no change, another weight, another server, and another virtual server.
-    play.reload(&text("", &two));
-    traffic.goes_on(play);
-    play.reload(&text("", &(checked(1, 5) + &checked(2, 1))));
-    play.has("-r 203.0.113.11:80 -m -w 5");
-    traffic.goes_on(play);
+    harness.reload(&text("", &two));
+    traffic.wait_for_connections(harness);
+    harness.reload(&text("", &(checked(1, 5) + &checked(2, 1))));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 5");
+    traffic.wait_for_connections(harness);
     // Not with another scheduler: the kernel itself refuses connections while it replaces one.
     let three = two.clone() + &checked(3, 1);
-    play.reload(&text("", &three));
-    play.has("203.0.113.13");
-    traffic.goes_on(play);
-    play.reload(&(text("", &three) + &other));
-    play.has("198.51.100.100:443");
-    traffic.goes_on(play);
-    play.reload(&text("", &three));
-    play.has_no("198.51.100.100:443");
-    traffic.goes_on(play);
-    traffic.end();
-    play.note_settled("table", Play::table);
-    play.stop();
+    harness.reload(&text("", &three));
+    harness.wait_for_entry("203.0.113.13");
+    traffic.wait_for_connections(harness);
+    harness.reload(&(text("", &three) + &other));
+    harness.wait_for_entry("198.51.100.100:443");
+    traffic.wait_for_connections(harness);
+    harness.reload(&text("", &three));
+    harness.wait_for_no_entry("198.51.100.100:443");
+    traffic.wait_for_connections(harness);
+    traffic.finish();
+    harness.note_settled("table", Harness::table);
+    harness.stop();
 }
 
-fn failed_stays_out(play: &mut Play) {
-    play.build(2);
-    let mut servers = echoes(play, 2);
-    play.start(&text("", &(checked(1, 1) + &checked(2, 1))));
-    play.has("203.0.113.12");
+fn failed_stays_out(harness: &mut Harness) {
+    harness.build(2);
+    let mut servers = echoes(harness, 2);
+    harness.start(&text("", &(checked(1, 1) + &checked(2, 1))));
+    harness.wait_for_entry("203.0.113.12");
     drop(servers.pop());
-    play.told("RS [203.0.113.12]:tcp:80 [198.51.100.100]:tcp:80 DOWN", 1);
-    play.has_no("203.0.113.12");
-    play.reload(&text("", &(checked(1, 7) + &checked(2, 9))));
-    play.has("-r 203.0.113.11:80 -m -w 7");
-    play.quiet();
-    play.note_settled("table after the reload", Play::table);
-    servers.push(Tcp::serve(play.farm().real(2), "0.0.0.0:80", Manner::Echoes));
-    play.has("-r 203.0.113.12:80 -m -w 9");
-    play.note_settled("table when it has returned", Play::table);
-    play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
-    play.stop();
+    harness.wait_for_fifo("RS [203.0.113.12]:tcp:80 [198.51.100.100]:tcp:80 DOWN", 1);
+    harness.wait_for_no_entry("203.0.113.12");
+    harness.reload(&text("", &(checked(1, 7) + &checked(2, 9))));
+    harness.wait_for_entry("-r 203.0.113.11:80 -m -w 7");
+    harness.wait_quiet_period();
+    harness.note_settled("table after the reload", Harness::table);
+    servers.push(Tcp::serve(harness.farm().real(2), "0.0.0.0:80", Behavior::Echo));
+    harness.wait_for_entry("-r 203.0.113.12:80 -m -w 9");
+    harness.note_settled("table when it has returned", Harness::table);
+    harness.note_settled("scripts, sorted", |harness| harness.sorted_scripts(0));
+    harness.stop();
 }
 
-fn removed_and_added(play: &mut Play) {
-    play.build(3);
-    let _servers = echoes(play, 2);
-    play.start(&text("alpha", &(checked(1, 1) + &checked(2, 1))));
-    play.told("UP", 3);
-    play.called_about(2);
+fn removed_and_added(harness: &mut Harness) {
+    harness.build(3);
+    let _servers = echoes(harness, 2);
+    harness.start(&text("alpha", &(checked(1, 1) + &checked(2, 1))));
+    harness.wait_for_fifo("UP", 3);
+    harness.wait_for_scripts(2);
     // Removing a healthy server runs its notify_down.
-    play.reload(&text("alpha", &checked(1, 1)));
-    play.has_no("203.0.113.12");
-    play.note_settled("scripts when r2 has gone", |play| play.sorted_scripts(0));
+    harness.reload(&text("alpha", &checked(1, 1)));
+    harness.wait_for_no_entry("203.0.113.12");
+    harness.note_settled("scripts when r2 has gone", |harness| harness.sorted_scripts(0));
     // Add it again, together with a server that is down from the start.
-    play.reload(&text("alpha", &(checked(1, 1) + &checked(2, 1) + &checked(3, 1))));
-    play.has("203.0.113.12");
-    play.quiet();
-    play.note_settled("table with a new one that is dead", Play::table);
-    play.note_settled("scripts, sorted", |play| play.sorted_scripts(0));
-    play.stop();
+    harness.reload(&text("alpha", &(checked(1, 1) + &checked(2, 1) + &checked(3, 1))));
+    harness.wait_for_entry("203.0.113.12");
+    harness.wait_quiet_period();
+    harness.note_settled("table with a new one that is dead", Harness::table);
+    harness.note_settled("scripts, sorted", |harness| harness.sorted_scripts(0));
+    harness.stop();
 }
 
 /// Keepalived 2.2.7 ignores changed thresholds.
-fn thresholds(play: &mut Play) {
-    play.director_only();
+fn thresholds(harness: &mut Harness) {
+    harness.director_only();
     let limited = |upper: u32| {
         text("", &real("203.0.113.11 80", &format!("uthreshold {upper}\n    lthreshold 2")))
     };
-    play.start(&limited(10));
-    play.has("203.0.113.11");
-    play.reload(&limited(50));
+    harness.start(&limited(10));
+    harness.wait_for_entry("203.0.113.11");
+    harness.reload(&limited(50));
     let wanted = "TCP 198.51.100.100:80 -> 203.0.113.11:80 upper 50 lower 2";
-    play.until("the new thresholds", || {
-        let thresholds = play.farm().thresholds().expect("ipvsadm");
+    harness.until("the new thresholds", || {
+        let thresholds = harness.farm().thresholds().expect("ipvsadm");
         (thresholds == [wanted]).then_some(())
     });
-    play.stop();
+    harness.stop();
 }
 
 /// Keepalived 2.2.7 leaves the removed members behind, without servers.
-fn group_member_removed(play: &mut Play) {
-    play.director_only();
+fn group_member_removed(harness: &mut Harness) {
+    harness.director_only();
     let grouped = |members: &str| {
         format!("virtual_server_group G {{\n{members}}}\n")
             + &server(
@@ -216,38 +217,39 @@ fn group_member_removed(play: &mut Play) {
                 &real("203.0.113.11 80", ""),
             )
     };
-    play.start(&grouped("  198.51.100.100 80\n  198.51.100.101-102 80\n"));
-    play.has("-a -t 198.51.100.102:80");
-    play.reload(&grouped("  198.51.100.100 80\n"));
-    play.has_no("198.51.100.101");
-    play.has_no("198.51.100.102");
-    assert_eq!(play.table().len(), 2, "one service, one destination");
-    play.stop();
+    harness.start(&grouped("  198.51.100.100 80\n  198.51.100.101-102 80\n"));
+    harness.wait_for_entry("-a -t 198.51.100.102:80");
+    harness.reload(&grouped("  198.51.100.100 80\n"));
+    harness.wait_for_no_entry("198.51.100.101");
+    harness.wait_for_no_entry("198.51.100.102");
+    assert_eq!(harness.table().len(), 2, "one service, one destination");
+    harness.stop();
 }
 
 /// A reload changes only what differs. The counters survive, which shows that nothing was deleted and added again.
-fn one_change(play: &mut Play) {
-    play.build(2);
-    let _servers = echoes(play, 2);
+fn one_change(harness: &mut Harness) {
+    harness.build(2);
+    let _servers = echoes(harness, 2);
     let two = checked(1, 1) + &checked(2, 1);
-    play.start(&text("", &two));
-    play.has("203.0.113.12");
+    harness.start(&text("", &two));
+    harness.wait_for_entry("203.0.113.12");
     for _ in 0..4 {
-        let mut stream = open(play).expect("a connection");
-        echoed(&mut stream, b"hello").expect("an echo");
+        let mut stream = open(harness).expect("a connection");
+        echo_round_trip(&mut stream, b"hello").expect("an echo");
     }
     // The kernel adds up its counters every two seconds.
-    let connections = |play: &Play| -> Vec<String> {
+    let connections = |harness: &Harness| -> Vec<String> {
         // A list of all services may have it twice: see `Farm::table`.
-        let text = play.run("ipvsadm -Ln -t 198.51.100.100:80 --stats --exact");
+        let text = harness.run("ipvsadm -Ln -t 198.51.100.100:80 --stats --exact");
         let line = |line: &str| line.split_whitespace().take(3).collect::<Vec<_>>().join(" ");
         text.lines().filter(|it| it.contains(":80")).map(line).collect()
     };
     let counted = ["TCP 198.51.100.100:80 4", "-> 203.0.113.11:80 2", "-> 203.0.113.12:80 2"];
-    play.until("four connections are counted", || (connections(play) == counted).then_some(()));
-    play.reload(&text("lb_algo wrr", &(checked(1, 1) + &checked(2, 8))));
-    play.has("-r 203.0.113.12:80 -m -w 8");
-    play.has("-s wrr");
-    assert_eq!(connections(play), counted, "the counters survive");
-    play.stop();
+    harness
+        .until("four connections are counted", || (connections(harness) == counted).then_some(()));
+    harness.reload(&text("lb_algo wrr", &(checked(1, 1) + &checked(2, 8))));
+    harness.wait_for_entry("-r 203.0.113.12:80 -m -w 8");
+    harness.wait_for_entry("-s wrr");
+    assert_eq!(connections(harness), counted, "the counters survive");
+    harness.stop();
 }

@@ -13,29 +13,29 @@ use lab::Namespace;
 
 /// What a TCP server does with a connection.
 #[derive(Clone, Debug)]
-pub(crate) enum Manner {
+pub(crate) enum Behavior {
     /// Sends these bytes at once and closes.
-    Says(Vec<u8>),
+    Send(Vec<u8>),
     /// Sends this text at once and waits until the client closes.
-    Greets(&'static str),
+    Greet(&'static str),
     /// Reads a request head, sends this response and closes.
-    Answers(Vec<u8>),
+    Respond(Vec<u8>),
     /// Sends the response for the first path that the request matches.
-    AnswersPaths(Vec<(&'static str, Vec<u8>)>),
+    RespondByPath(Vec<(&'static str, Vec<u8>)>),
     /// As `Respond`, over TLS.
-    AnswersSecurely(Vec<u8>),
+    RespondOverTls(Vec<u8>),
     /// Sends a greeting, and then one response for each line received.
-    Talks(Vec<&'static str>),
+    Dialogue(Vec<&'static str>),
     /// Echoes all data until the client closes.
-    Echoes,
+    Echo,
     /// Keeps the connection open and sends nothing.
     Silent,
     /// The first behaviour for this many connections, and then the second.
-    First(usize, Box<(Manner, Manner)>),
+    First(usize, Box<(Behavior, Behavior)>),
     /// Closes at once.
-    Closes,
+    Close,
     /// Resets at once.
-    Resets,
+    Reset,
 }
 
 /// An HTTP response with this status and body.
@@ -43,7 +43,7 @@ pub(crate) fn http(status: &str, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
-impl Manner {
+impl Behavior {
     /// The behaviour for the next connection.
     fn next(&mut self) -> Self {
         match self {
@@ -60,32 +60,32 @@ impl Manner {
 /// A TCP server; its port is closed when it is dropped.
 pub(crate) struct Tcp {
     listener: TcpListener,
-    manner: Arc<Mutex<Manner>>,
+    behavior: Arc<Mutex<Behavior>>,
     count: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Tcp {
-    pub(crate) fn serve(machine: &Namespace, address: &str, manner: Manner) -> Self {
+    pub(crate) fn serve(machine: &Namespace, address: &str, behavior: Behavior) -> Self {
         let address: SocketAddr = address.parse().expect("an address");
         let listener = machine.run(move || TcpListener::bind(address)).expect("listen");
-        let manner = Arc::new(Mutex::new(manner));
+        let behavior = Arc::new(Mutex::new(behavior));
         let count = Arc::new(AtomicUsize::new(0));
         let incoming = listener.try_clone().expect("a descriptor");
-        let (shared, counter) = (Arc::clone(&manner), Arc::clone(&count));
+        let (shared, counter) = (Arc::clone(&behavior), Arc::clone(&count));
         let thread = thread::spawn(move || {
             while let Ok((stream, _)) = incoming.accept() {
                 counter.fetch_add(1, Ordering::Relaxed);
-                let manner = shared.lock().unwrap_or_else(PoisonError::into_inner).next();
-                thread::spawn(move || behave(stream, &manner));
+                let behavior = shared.lock().unwrap_or_else(PoisonError::into_inner).next();
+                thread::spawn(move || serve_connection(stream, &behavior));
             }
         });
-        Self { listener, manner, count, thread: Some(thread) }
+        Self { listener, behavior, count, thread: Some(thread) }
     }
 
     /// Changes the behaviour for new connections.
-    pub(crate) fn becomes(&self, manner: Manner) {
-        *self.manner.lock().unwrap_or_else(PoisonError::into_inner) = manner;
+    pub(crate) fn set_behavior(&self, behavior: Behavior) {
+        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
     }
 
     /// How many connections there were so far.
@@ -106,45 +106,46 @@ impl Drop for Tcp {
 }
 
 /// The read timeout, except for behaviours that wait for the client to close.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn behave(mut stream: TcpStream, manner: &Manner) {
-    let _ = stream.set_read_timeout(Some(PATIENCE));
+fn serve_connection(mut stream: TcpStream, behavior: &Behavior) {
+    let _ = stream.set_read_timeout(Some(READ_TIMEOUT));
     // Any error just ends the connection.
-    let _ = match manner {
-        Manner::Says(words) => stream.write_all(words),
+    let _ = match behavior {
+        Behavior::Send(bytes) => stream.write_all(bytes),
         // A drain waits for this connection, however long the commands of a busy machine take.
-        Manner::Greets(name) => stream
+        Behavior::Greet(name) => stream
             .set_read_timeout(None)
             .and_then(|()| stream.write_all(name.as_bytes()))
             .and_then(|()| stream.read_to_end(&mut Vec::new()))
             .map(drop),
-        Manner::Answers(answer) => {
-            head(&mut stream).and_then(|_| stream.write_all(answer)).map(|()| finish(&mut stream))
-        }
-        Manner::AnswersPaths(answers) => head(&mut stream).and_then(|request| {
-            let answer = answers.iter().find(|(path, _)| request.contains(&format!(" {path} ")));
+        Behavior::Respond(response) => read_head(&mut stream)
+            .and_then(|_| stream.write_all(response))
+            .map(|()| close_gracefully(&mut stream)),
+        Behavior::RespondByPath(responses) => read_head(&mut stream).and_then(|request| {
+            let response =
+                responses.iter().find(|(path, _)| request.contains(&format!(" {path} ")));
             stream
-                .write_all(answer.map_or(&b"HTTP/1.0 404 Not Found\r\n\r\n"[..], |(_, it)| it))?;
-            finish(&mut stream);
+                .write_all(response.map_or(&b"HTTP/1.0 404 Not Found\r\n\r\n"[..], |(_, it)| it))?;
+            close_gracefully(&mut stream);
             Ok(())
         }),
-        Manner::AnswersSecurely(answer) => securely(&mut stream, answer),
-        Manner::Talks(lines) => talk(&mut stream, lines),
-        Manner::Echoes => echo(&mut stream),
-        Manner::Silent => stream.read_to_end(&mut Vec::new()).map(drop),
-        Manner::Closes | Manner::First(..) => Ok(()),
-        Manner::Resets => socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)),
+        Behavior::RespondOverTls(response) => respond_over_tls(&mut stream, response),
+        Behavior::Dialogue(lines) => run_dialogue(&mut stream, lines),
+        Behavior::Echo => echo(&mut stream),
+        Behavior::Silent => stream.read_to_end(&mut Vec::new()).map(drop),
+        Behavior::Close | Behavior::First(..) => Ok(()),
+        Behavior::Reset => socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)),
     };
 }
 
 /// Reads the remaining input, so that closing does not reset the connection.
-fn finish(stream: &mut TcpStream) {
+fn close_gracefully(stream: &mut TcpStream) {
     let _ = stream.shutdown(Shutdown::Write);
     let _ = stream.read_to_end(&mut Vec::new());
 }
 
-fn head(stream: &mut impl Read) -> std::io::Result<String> {
+fn read_head(stream: &mut impl Read) -> std::io::Result<String> {
     let (mut text, mut chunk) = (Vec::new(), [0_u8; 2048]);
     while !text.windows(4).any(|four| four == b"\r\n\r\n") {
         let length = stream.read(&mut chunk)?;
@@ -156,7 +157,7 @@ fn head(stream: &mut impl Read) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn talk(stream: &mut TcpStream, lines: &[&str]) -> std::io::Result<()> {
+fn run_dialogue(stream: &mut TcpStream, lines: &[&str]) -> std::io::Result<()> {
     for (index, line) in lines.iter().enumerate() {
         if index > 0 {
             let mut byte = [0_u8; 1];
@@ -165,7 +166,7 @@ fn talk(stream: &mut TcpStream, lines: &[&str]) -> std::io::Result<()> {
         stream.write_all(line.as_bytes())?;
         stream.write_all(b"\r\n")?;
     }
-    finish(stream);
+    close_gracefully(stream);
     Ok(())
 }
 
@@ -182,7 +183,7 @@ fn echo(stream: &mut TcpStream) -> std::io::Result<()> {
     }
 }
 
-fn securely(stream: &mut TcpStream, answer: &[u8]) -> std::io::Result<()> {
+fn respond_over_tls(stream: &mut TcpStream, response: &[u8]) -> std::io::Result<()> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     let certificate =
@@ -197,11 +198,11 @@ fn securely(stream: &mut TcpStream, answer: &[u8]) -> std::io::Result<()> {
         .expect("our certificate and its key");
     let mut session = rustls::ServerConnection::new(Arc::new(config)).expect("a session");
     let mut secure = rustls::Stream::new(&mut session, stream);
-    head(&mut secure)?;
-    secure.write_all(answer)?;
+    read_head(&mut secure)?;
+    secure.write_all(response)?;
     secure.conn.send_close_notify();
     secure.flush()?;
-    finish(stream);
+    close_gracefully(stream);
     Ok(())
 }
 
@@ -232,8 +233,8 @@ impl Udp {
                 let Ok((length, client)) = socket.recv_from(&mut chunk) else { continue };
                 counter.fetch_add(1, Ordering::Relaxed);
                 let reply = *shared.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(answer) = reply(&chunk[..length]) {
-                    let _ = socket.send_to(&answer, client);
+                if let Some(response) = reply(&chunk[..length]) {
+                    let _ = socket.send_to(&response, client);
                 }
             }
         });
@@ -241,7 +242,7 @@ impl Udp {
     }
 
     /// Changes the reply to further datagrams.
-    pub(crate) fn becomes(&self, reply: Reply) {
+    pub(crate) fn set_behavior(&self, reply: Reply) {
         *self.reply.lock().unwrap_or_else(PoisonError::into_inner) = reply;
     }
 

@@ -2,8 +2,8 @@
 
 use crate::balancing::Scenario;
 use crate::balancing::cases::{real, server};
-use crate::balancing::play::{GLOBAL, Play};
-use crate::balancing::server::{Manner, Tcp};
+use crate::balancing::harness::{GLOBAL, Harness};
+use crate::balancing::server::{Behavior, Tcp};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("servers", servers)]
@@ -18,10 +18,10 @@ trap2sink 127.0.0.1:162 public
 ";
 
 /// The emulated machine is slow, but Standfast must respond to every request without a retry.
-const ASKS_ONCE: &str = "agentXTimeout 60\nagentXRetries 0\n";
+const NO_RETRIES: &str = "agentXTimeout 60\nagentXRetries 0\n";
 
 /// Keepalived silently drops a request if it is delayed for a third of a second while handling it.
-const ASKS_AGAIN: &str = "agentXTimeout 10\nagentXRetries 5\n";
+const WITH_RETRIES: &str = "agentXTimeout 10\nagentXRetries 5\n";
 
 /// `check` of KEEPALIVED-MIB.
 const CHECK: &str = ".1.3.6.1.4.1.9586.100.5.3";
@@ -66,87 +66,90 @@ fn text() -> String {
 }
 
 /// Runs a program of Net-SNMP on the director.
-fn net_snmp(play: &Play, line: &str) -> String {
-    play.run(&format!("env MIBS= SNMP_PERSISTENT_DIR=/run/snmp {line}"))
+fn net_snmp(harness: &Harness, line: &str) -> String {
+    harness.run(&format!("env MIBS= SNMP_PERSISTENT_DIR=/run/snmp {line}"))
 }
 
 /// The notifications so far: their objects, without the time.
-fn told(play: &Play) -> Vec<String> {
-    let text = play.farm().director().read("/run/traps");
-    let lines = text.lines().filter_map(|line| line.strip_prefix("told:")?.split_once('\t'));
+fn traps(harness: &Harness) -> Vec<String> {
+    let text = harness.farm().director().read("/run/traps");
+    let lines = text.lines().filter_map(|line| line.strip_prefix("trap:")?.split_once('\t'));
     lines.map(|(_, objects)| objects.replace('\t', "  ")).collect()
 }
 
-fn servers(play: &mut Play) {
-    play.build(2);
-    let serve = |play: &Play, number| {
-        Tcp::serve(play.farm().real(number), "0.0.0.0:80", Manner::Greets("ok"))
+fn servers(harness: &mut Harness) {
+    harness.build(2);
+    let serve = |harness: &Harness, number| {
+        Tcp::serve(harness.farm().real(number), "0.0.0.0:80", Behavior::Greet("ok"))
     };
-    let (first, _second) = (serve(play, 1), serve(play, 2));
-    let director = play.farm().director();
+    let (first, _second) = (serve(harness, 1), serve(harness, 2));
+    let director = harness.farm().director();
     director.write("/run/more", "3\n").expect("a file");
-    let asks = if play.standfast() { ASKS_ONCE } else { ASKS_AGAIN };
-    director.write("/run/snmpd.conf", &format!("{SNMPD}{asks}")).expect("a file");
+    let timeouts = if harness.is_standfast() { NO_RETRIES } else { WITH_RETRIES };
+    director.write("/run/snmpd.conf", &format!("{SNMPD}{timeouts}")).expect("a file");
     director.write("/run/snmptrapd.conf", "disableAuthorization yes\n").expect("a file");
     net_snmp(
-        play,
-        "snmptrapd -C -c /run/snmptrapd.conf -On -F told:%v\\n -Lf /run/traps -p /run/snmptrapd.pid udp:127.0.0.1:162",
+        harness,
+        "snmptrapd -C -c /run/snmptrapd.conf -On -F trap:%v\\n -Lf /run/traps -p /run/snmptrapd.pid udp:127.0.0.1:162",
     );
     // Load only the access control module. The interfaces module polls every three seconds, and blocks snmpd completely
     // if a poll takes that long, as it does while other scenarios build their networks.
-    net_snmp(play, "snmpd -I vacm_conf -C -c /run/snmpd.conf -Lf /run/snmpd.log -p /run/snmpd.pid");
-    play.until("snmpd listens", || {
-        play.farm().director().outside("/run/agentx").exists().then_some(())
+    net_snmp(
+        harness,
+        "snmpd -I vacm_conf -C -c /run/snmpd.conf -Lf /run/snmpd.log -p /run/snmpd.pid",
+    );
+    harness.until("snmpd listens", || {
+        harness.farm().director().outer_path("/run/agentx").exists().then_some(())
     });
     // The daemon inherits this priority. If other scenarios delayed it, Keepalived would drop requests and Standfast
     // would report its balancer as hung.
     let thread = director.tid();
-    play.run(&format!("renice --priority -10 --pid {thread}"));
-    play.start(&text());
-    play.run(&format!("renice --priority 0 --pid {thread}"));
-    play.log("Startup complete");
-    play.has("203.0.113.14:80");
-    play.has("203.0.113.15:0 -g -w 4");
+    harness.run(&format!("renice --priority -10 --pid {thread}"));
+    harness.start(&text());
+    harness.run(&format!("renice --priority 0 --pid {thread}"));
+    harness.wait_for_log("Startup complete");
+    harness.wait_for_entry("203.0.113.14:80");
+    harness.wait_for_entry("203.0.113.15:0 -g -w 4");
 
     let walk = || {
         let line = format!("snmpbulkwalk -v2c -cpublic -t60 -r0 -On 127.0.0.1 {CHECK}");
-        let text = net_snmp(play, &line);
+        let text = net_snmp(harness, &line);
         let objects = text.lines().filter_map(|line| line.strip_prefix(CHECK));
         let is_left_out = |line: &str| {
             LEFT_OUT.iter().flat_map(|all| all.split(' ')).any(|it| line.starts_with(it))
         };
         objects.filter(|line| !is_left_out(line)).map(str::to_owned).collect::<Vec<_>>()
     };
-    let objects = play.until("the objects are there", || {
+    let objects = harness.until("the objects are there", || {
         let objects = walk();
         // Both servers are up.
         objects.iter().any(|line| line == ".3.1.21.1 = Gauge32: 2").then_some(objects)
     });
-    play.note_all("objects", objects);
+    harness.note_all("objects", objects);
 
     for (server, weight, line) in
         [("1.2", 7, "11:80 -m"), ("3.1", 0, "15:0 -g"), ("3.1", 4, "15:0 -g")]
     {
         let object = format!("{CHECK}.4.1.7.{server} i {weight}");
-        let answer =
-            net_snmp(play, &format!("snmpset -v2c -cprivate -t60 -r0 -On 127.0.0.1 {object}"));
-        play.note(answer.trim());
-        play.has(&format!("203.0.113.{line} -w {weight}"));
+        let response =
+            net_snmp(harness, &format!("snmpset -v2c -cprivate -t60 -r0 -On 127.0.0.1 {object}"));
+        harness.note(response.trim());
+        harness.wait_for_entry(&format!("203.0.113.{line} -w {weight}"));
     }
     // With its original weight restored, the server follows its check again.
-    play.farm().director().write("/run/more", "5\n").expect("a file");
-    play.has("203.0.113.15:0 -g -w 6");
+    harness.farm().director().write("/run/more", "5\n").expect("a file");
+    harness.wait_for_entry("203.0.113.15:0 -g -w 6");
 
-    let before = told(play).len();
+    let before = traps(harness).len();
     drop(first);
-    let news = play.until("managers are told of a dead server", || {
-        let news = told(play).split_off(before);
-        news.iter().any(|line| line.contains(".3.5.0.1")).then_some(news)
+    let new_traps = harness.until("a trap reports the failed server", || {
+        let new_traps = traps(harness).split_off(before);
+        new_traps.iter().any(|line| line.contains(".3.5.0.1")).then_some(new_traps)
     });
-    play.note_all("told", news.into_iter().filter(|line| line.contains(".3.5.0.1")));
-    play.stop();
+    harness.note_all("traps", new_traps.into_iter().filter(|line| line.contains(".3.5.0.1")));
+    harness.stop();
     for program in ["snmpd", "snmptrapd"] {
-        let pid = play.farm().director().read(&format!("/run/{program}.pid"));
-        play.run(&format!("kill {}", pid.trim()));
+        let pid = harness.farm().director().read(&format!("/run/{program}.pid"));
+        harness.run(&format!("kill {}", pid.trim()));
     }
 }

@@ -4,44 +4,45 @@ use std::path::Path;
 
 use crate::balancing::Scenario;
 use crate::balancing::cases::{self, Case, real, server};
-use crate::balancing::play::Play;
+use crate::balancing::harness::Harness;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let further = std::env::var_os("STANDFAST_CONFIGS")
         .map(|directory| cases::of(Path::new(&directory)))
         .unwrap_or_default();
-    let scenario = |Case { name, steps }| Scenario::new(name, move |play| follow(play, &steps));
+    let scenario =
+        |Case { name, steps }| Scenario::new(name, move |harness| apply_steps(harness, &steps));
     let further = further.into_iter().map(scenario).map(Scenario::unrecorded);
     cases::all().into_iter().map(scenario).chain(further).collect()
 }
 
 /// Starts with the first text, reloads with the others, stops; notes the table after each.
-fn follow(play: &mut Play, steps: &[String]) {
-    play.director_only();
+fn apply_steps(harness: &mut Harness, steps: &[String]) {
+    harness.director_only();
     for (index, text) in steps.iter().enumerate() {
         let text = format!("{text}{}", sentinel(index));
         if index == 0 {
-            play.start(&text);
+            harness.start(&text);
         } else {
-            play.reload(&text);
+            harness.reload(&text);
         }
-        settle(play, index);
-        play.note_settled(&format!("table after step {index}"), |play| {
-            play.table().into_iter().filter(|line| !line.contains(SENTINEL)).collect()
+        wait_for_step(harness, index);
+        harness.note_settled(&format!("table after step {index}"), |harness| {
+            harness.table().into_iter().filter(|line| !line.contains(SENTINEL)).collect()
         });
         if text.contains("threshold") {
-            let thresholds = play.farm().thresholds().expect("ipvsadm");
-            play.note_all("thresholds", thresholds);
+            let thresholds = harness.farm().thresholds().expect("ipvsadm");
+            harness.note_all("thresholds", thresholds);
         }
         if text.contains("lvs_timeouts") {
-            let timeouts = play.run("ipvsadm -L --timeout");
-            play.note(timeouts.trim());
+            let timeouts = harness.run("ipvsadm -L --timeout");
+            harness.note(timeouts.trim());
         }
     }
-    play.stop();
+    harness.stop();
     // Keepalived 2.2.7 leaves services of a group behind whose members came by a reload.
-    let left = play.farm().glimpse();
-    assert!(left.is_empty() || !play.standfast(), "left behind: {left:?}");
+    let left = harness.farm().table_snapshot();
+    assert!(left.is_empty() || !harness.is_standfast(), "left behind: {left:?}");
 }
 
 /// The last virtual server of each configuration. Its firewall mark identifies the step.
@@ -57,7 +58,7 @@ const SENTINEL: &str = "-f 990";
 
 /// Waits until the sentinel and its real server are in the kernel, those of other texts are not,
 /// and nothing has changed for a while.
-fn settle(play: &Play, index: usize) {
+fn wait_for_step(harness: &Harness, index: usize) {
     let mark = format!("FWM {:08X} ", MARKS + index);
     let complete = |lines: &[String]| {
         let marks: Vec<&String> =
@@ -65,9 +66,9 @@ fn settle(play: &Play, index: usize) {
         matches!(marks.as_slice(), [only] if only.starts_with(&mark))
             && lines.iter().any(|line| line.starts_with("-> CB0071FE:"))
     };
-    // A long table may lack lines while other scenarios have tables too (`Farm::glimpse`).
-    play.until("the table is complete, and rests", || {
-        complete(&play.farm().glimpse()).then_some(())?;
-        complete(&play.rest(|play| play.farm().glimpse())).then_some(())
+    // A long table may lack lines while other scenarios have tables too (`Farm::table_snapshot`).
+    harness.until("the table is complete and stable", || {
+        complete(&harness.farm().table_snapshot()).then_some(())?;
+        complete(&harness.wait_stable(|harness| harness.farm().table_snapshot())).then_some(())
     });
 }

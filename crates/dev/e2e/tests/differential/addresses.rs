@@ -25,29 +25,29 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Isolates the machines, starts both with the same configuration, and waits until both have `vip`.
-fn both(stage: &mut Stage, conf: &Conf, vip: &str) {
+fn start_both(stage: &mut Stage, conf: &Conf, vip: &str) {
     stage.lab.mute(1, 0).expect("cut off");
     let started = stage.start(1, conf);
     stage.start(2, conf);
     for node in [1, 2] {
-        stage.gets(node, vip, started, conf.down());
-        stage.pass(node, 2, conf.interval());
+        stage.wait_acquired(node, vip, started, conf.down());
+        stage.wait_adverts(node, 2, conf.interval());
     }
 }
 
 /// What `ip -j` prints, without what differs between machines.
-fn kernel(stage: &Stage, node: usize, command: &str) -> Vec<Value> {
+fn kernel_state(stage: &Stage, node: usize, command: &str) -> Vec<Value> {
     let text = stage.lab.node(node).command(command).expect("ip");
     let mut list: Vec<Value> = serde_json::from_str(text.trim()).unwrap_or_default();
     // Skip the entries that the kernel adds for interfaces and addresses.
     list.retain(|entry| entry["protocol"] != "kernel");
     for entry in &mut list {
-        neutral(entry);
+        normalize(entry);
     }
     list
 }
 
-fn neutral(value: &mut Value) {
+fn normalize(value: &mut Value) {
     match value {
         Value::Object(map) => {
             // Standfast tags its addresses with a protocol. The other keys depend on the hardware or on time.
@@ -56,9 +56,9 @@ fn neutral(value: &mut Value) {
                     map.remove(key);
                 }
             }
-            map.values_mut().for_each(neutral);
+            map.values_mut().for_each(normalize);
         }
-        Value::Array(list) => list.iter_mut().for_each(neutral),
+        Value::Array(list) => list.iter_mut().for_each(normalize),
         _ => {}
     }
 }
@@ -67,7 +67,7 @@ fn neutral(value: &mut Value) {
 fn virtual_addresses(stage: &Stage, node: usize) -> Vec<Value> {
     let own = [format!("198.51.100.{node}"), format!("203.0.113.{node}")];
     let mut found = Vec::new();
-    for interface in kernel(stage, node, "ip -j addr show") {
+    for interface in kernel_state(stage, node, "ip -j addr show") {
         for address in interface["addr_info"].as_array().into_iter().flatten() {
             let text = address["local"].as_str().unwrap_or_default();
             let fixed = text == "127.0.0.1"
@@ -88,14 +88,14 @@ fn virtual_addresses(stage: &Stage, node: usize) -> Vec<Value> {
     found
 }
 
-fn same_addresses(stage: &Stage, count: usize) -> Vec<Value> {
+fn assert_same_addresses(stage: &Stage, count: usize) -> Vec<Value> {
     let [one, two] = [1, 2].map(|node| virtual_addresses(stage, node));
     assert_eq!(one.len(), count, "addresses of n1: {one:#?}");
     assert_eq!(one, two, "addresses of n1 and n2");
     one
 }
 
-fn gone(stage: &Stage) {
+fn stop_and_assert_clean(stage: &Stage) {
     for node in [1, 2] {
         stage.stop(node);
         assert_eq!(virtual_addresses(stage, node), Vec::<Value>::new(), "left on n{node}");
@@ -103,17 +103,21 @@ fn gone(stage: &Stage) {
 }
 
 fn two_prefixes(stage: &mut Stage) {
-    both(stage, &Conf::v3().vips(&["198.51.100.100/32", "198.51.100.100/25"]), "198.51.100.100");
-    same_addresses(stage, 2);
-    gone(stage);
+    start_both(
+        stage,
+        &Conf::v3().vips(&["198.51.100.100/32", "198.51.100.100/25"]),
+        "198.51.100.100",
+    );
+    assert_same_addresses(stage, 2);
+    stop_and_assert_clean(stage);
 }
 
 fn listed_twice(stage: &mut Stage) {
     let conf = Conf::v3().vips(&[VIP, VIP]);
     let started = stage.start(1, &conf.clone().priority(150));
-    stage.gets(1, VIP, started, conf.down());
+    stage.wait_acquired(1, VIP, started, conf.down());
     stage.start(2, &conf);
-    stage.pass(1, 15, conf.interval());
+    stage.wait_adverts(1, 15, conf.interval());
     assert_eq!(virtual_addresses(stage, 2), Vec::<Value>::new(), "n2 is MASTER too");
 }
 
@@ -129,9 +133,9 @@ fn options(stage: &mut Stage) {
         "198.51.100.106 peer 198.51.100.107/32",
         "198.51.100.110/24 dev eth0 scope global label eth0:last",
     ]);
-    both(stage, &conf, "198.51.100.110");
-    same_addresses(stage, 9);
-    gone(stage);
+    start_both(stage, &conf, "198.51.100.110");
+    assert_same_addresses(stage, 9);
+    stop_and_assert_clean(stage);
 }
 
 fn options_ipv6(stage: &mut Stage) {
@@ -144,36 +148,36 @@ fn options_ipv6(stage: &mut Stage) {
         "2001:db8::104/64 -nodad",
         "2001:db8::105/64 dev eth0 scope global",
     ]);
-    both(stage, &conf, "2001:db8::105");
-    same_addresses(stage, 7);
-    gone(stage);
+    start_both(stage, &conf, "2001:db8::105");
+    assert_same_addresses(stage, 7);
+    stop_and_assert_clean(stage);
 }
 
 fn excluded(stage: &mut Stage) {
     let conf = Conf::v3().with(
         "virtual_ipaddress_excluded {\n    198.51.100.120\n    203.0.113.120/24 dev eth1\n  }",
     );
-    both(stage, &conf, "203.0.113.120");
-    same_addresses(stage, 3);
+    start_both(stage, &conf, "203.0.113.120");
+    assert_same_addresses(stage, 3);
     for node in [1, 2] {
         for (_, advert) in stage.lab.adverts(node, s(0.0)) {
             assert_eq!(advert.addresses, [ip(VIP)], "n{node}");
         }
     }
-    gone(stage);
+    stop_and_assert_clean(stage);
 }
 
 fn other_family(stage: &mut Stage) {
     let conf = Conf::v3().with("virtual_ipaddress_excluded {\n    2001:db8::120/64\n  }");
-    both(stage, &conf, "2001:db8::120");
-    same_addresses(stage, 2);
-    gone(stage);
+    start_both(stage, &conf, "2001:db8::120");
+    assert_same_addresses(stage, 2);
+    stop_and_assert_clean(stage);
 }
 
 /// Each interface gets a VMAC for each family, and a stop restores the machines.
 fn vmacs(stage: &mut Stage) {
     let conf = Conf::v3()
-        .after("global_defs {\n  vmac_addr_prefix vip\n  disable_local_igmp\n}")
+        .preceded_by("global_defs {\n  vmac_addr_prefix vip\n  disable_local_igmp\n}")
         .vips(&[
             VIP,
             "198.51.100.101/24 dev eth0",
@@ -191,8 +195,8 @@ fn vmacs(stage: &mut Stage) {
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         all.lines().map(words).collect()
     };
-    both(stage, &conf, "203.0.113.101");
-    same_addresses(stage, 6);
+    start_both(stage, &conf, "203.0.113.101");
+    assert_same_addresses(stage, 6);
     assert_eq!(links(stage, 1), links(stage, 2), "VMACs of n1 and n2");
     assert_eq!(links(stage, 1).len(), 4, "{:?}", links(stage, 1));
     let (virtual_mac, last) = ([0, 0, 0x5e, 0, 1, 51], Ipv4Addr::new(203, 0, 113, 101));
@@ -208,7 +212,7 @@ fn vmacs(stage: &mut Stage) {
         assert_eq!(arp.sender_mac, virtual_mac, "n{node}");
         assert_eq!(igmp(stage, node), "0", "membership reports of n{node}");
     }
-    gone(stage);
+    stop_and_assert_clean(stage);
     for node in [1, 2] {
         assert_eq!((links(stage, node).len(), &*igmp(stage, node)), (0, "1"), "left on n{node}");
     }
@@ -217,10 +221,10 @@ fn vmacs(stage: &mut Stage) {
 /// Checks that `commands` list the same `count` new entries on both machines, and that a stop removes them.
 fn held_while_master(stage: &mut Stage, conf: &Conf, commands: &[&str], count: usize) {
     let list = |stage: &Stage, node: usize| -> Vec<Value> {
-        commands.iter().flat_map(|command| kernel(stage, node, command)).collect()
+        commands.iter().flat_map(|command| kernel_state(stage, node, command)).collect()
     };
     let before = [1, 2].map(|node| list(stage, node));
-    both(stage, conf, VIP);
+    start_both(stage, conf, VIP);
     let held = |node: usize| -> Vec<Value> {
         let before = &before[node - 1];
         list(stage, node).into_iter().filter(|entry| !before.contains(entry)).collect()
@@ -267,7 +271,7 @@ fn rules(stage: &mut Stage) {
 /// Both programs keep the sysctl set while the master has addresses.
 fn promote(stage: &mut Stage) {
     let conf = Conf::v3().with("promote_secondaries");
-    both(stage, &conf, VIP);
+    start_both(stage, &conf, VIP);
     let path = "cat /proc/sys/net/ipv4/conf/eth0/promote_secondaries";
     for node in [1, 2] {
         let value = stage.lab.node(node).command(path).expect("cat");
@@ -283,15 +287,15 @@ fn statics(stage: &mut Stage) {
          static_routes {{\n  192.0.2.0/24 via 198.51.100.9 dev eth0\n}}\n\
          static_rules {{\n  from 192.0.2.0/24 table 100 priority 1000\n}}"
     );
-    let conf = Conf::v3().after(statics);
-    let before = [1, 2].map(|node| kernel(stage, node, "ip -j route show"));
+    let conf = Conf::v3().preceded_by(statics);
+    let before = [1, 2].map(|node| kernel_state(stage, node, "ip -j route show"));
     let started = stage.start(1, &conf);
     stage.start(2, &conf);
     for node in [1, 2] {
-        stage.gets(node, STATIC, started, s(0.5));
+        stage.wait_acquired(node, STATIC, started, s(0.5));
         let limit = s(1.0) + SLACK;
         let has = |command: &str, key: &str, value: Value| {
-            let shows = || kernel(stage, node, command).iter().any(|it| it[key] == value);
+            let shows = || kernel_state(stage, node, command).iter().any(|it| it[key] == value);
             lab::journal::eventually(
                 &format!("{command} of n{node} shows {key} {value}"),
                 limit,
@@ -303,7 +307,11 @@ fn statics(stage: &mut Stage) {
     }
     for node in [1, 2] {
         stage.stop(node);
-        stage.holds(node, STATIC, false);
-        assert_eq!(kernel(stage, node, "ip -j route show"), before[node - 1], "left on n{node}");
+        stage.assert_holds(node, STATIC, false);
+        assert_eq!(
+            kernel_state(stage, node, "ip -j route show"),
+            before[node - 1],
+            "left on n{node}"
+        );
     }
 }

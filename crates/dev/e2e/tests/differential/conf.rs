@@ -80,7 +80,7 @@ impl Conf {
     }
 
     /// Adds text before the instance.
-    pub(crate) fn after(mut self, text: impl AsRef<str>) -> Self {
+    pub(crate) fn preceded_by(mut self, text: impl AsRef<str>) -> Self {
         self.before.push_str(text.as_ref());
         self.before.push('\n');
         self
@@ -89,10 +89,10 @@ impl Conf {
     /// Unicast from machine `node` to the others of `all`.
     pub(crate) fn unicast(self, node: usize, all: &[usize]) -> Self {
         let ipv6 = self.vips[0].contains(':');
-        let own =
+        let address_of =
             |n: &usize| if ipv6 { format!("2001:db8:0::{n}") } else { format!("198.51.100.{n}") };
-        let peers: Vec<String> = all.iter().filter(|it| **it != node).map(own).collect();
-        self.with(format!("unicast_src_ip {}", own(&node)))
+        let peers: Vec<String> = all.iter().filter(|it| **it != node).map(address_of).collect();
+        self.with(format!("unicast_src_ip {}", address_of(&node)))
             .with(format!("unicast_peer {{\n    {}\n  }}", peers.join("\n    ")))
     }
 

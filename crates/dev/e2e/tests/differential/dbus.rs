@@ -16,7 +16,7 @@ use crate::differential::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("service_on_the_bus", service).alone(),
-    Scenario::new("bus_and_role_come_and_go", restarts).standfast_only(),
+    Scenario::new("bus_and_role_restart", restarts).standfast_only(),
 ];
 
 const NAME: &str = "org.keepalived.Vrrp1";
@@ -57,30 +57,30 @@ const SIGNALS: &str = "/run/dbus/signals";
 const POLICY: &str = include_str!("../../../../../packaging/dbus/standfast.conf");
 
 /// A process that does not outlive its scenario.
-struct Reaped(Child);
+struct ChildGuard(Child);
 
-impl Drop for Reaped {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-fn spawn(machine: &Namespace, line: &str, output: &str) -> Reaped {
+fn spawn(machine: &Namespace, line: &str, output: &str) -> ChildGuard {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    let output = std::fs::File::create(machine.outside(output)).expect("a file");
+    let output = std::fs::File::create(machine.outer_path(output)).expect("a file");
     let child = machine.run(move || {
         Command::new(&words[0]).args(&words[1..]).stdin(Stdio::null()).stdout(output).spawn()
     });
-    Reaped(child.unwrap_or_else(|error| panic!("cannot run `{line}`: {error}")))
+    ChildGuard(child.unwrap_or_else(|error| panic!("cannot run `{line}`: {error}")))
 }
 
 /// The system bus of n1, and a monitor of its signals.
 struct Bus {
-    /// The number of signals that [`Self::hears`] has consumed.
-    passed: usize,
-    _monitor: Reaped,
-    _daemon: Reaped,
+    /// The number of signals that [`Self::wait_for_signal`] has consumed.
+    consumed: usize,
+    _monitor: ChildGuard,
+    _daemon: ChildGuard,
 }
 
 impl Bus {
@@ -90,26 +90,26 @@ impl Bus {
         machine.write("/run/dbus/bus.conf", BUS).expect("a file");
         let line = "dbus-daemon --nofork --nopidfile --config-file=/run/dbus/bus.conf";
         let daemon = spawn(machine, line, "/run/dbus/log");
-        let answers = || machine.command("busctl --system list");
-        eventually("the bus responds", s(10.0), answers);
+        let responds = || machine.command("busctl --system list");
+        eventually("the bus responds", s(10.0), responds);
         let monitor = spawn(machine, "busctl --system --json=short monitor", SIGNALS);
         // Each connection to the bus causes a signal.
-        let listens = || {
+        let has_signal = || {
             let _ = machine.command("busctl --system list");
             machine.read(SIGNALS).contains("NameOwnerChanged")
         };
-        eventually("the monitor receives a signal", s(10.0), listens);
-        Self { passed: 0, _monitor: monitor, _daemon: daemon }
+        eventually("the monitor receives a signal", s(10.0), has_signal);
+        Self { consumed: 0, _monitor: monitor, _daemon: daemon }
     }
 
     /// Waits for `signal` among the signals that have not been consumed.
     #[track_caller]
-    fn hears(&mut self, stage: &Stage, signal: &str) {
-        let place = || signals(stage).iter().skip(self.passed).position(|it| it == signal);
-        let Ok(place) = wait_for(signal, s(15.0), place) else {
-            panic!("no {signal:?} after {} of {:#?}", self.passed, signals(stage));
+    fn wait_for_signal(&mut self, stage: &Stage, signal: &str) {
+        let index = || signals(stage).iter().skip(self.consumed).position(|it| it == signal);
+        let Ok(index) = wait_for(signal, s(15.0), index) else {
+            panic!("no {signal:?} after {} of {:#?}", self.consumed, signals(stage));
         };
-        self.passed += place + 1;
+        self.consumed += index + 1;
     }
 }
 
@@ -133,20 +133,20 @@ fn busctl(stage: &Stage, line: &str) -> Result<String, String> {
 }
 
 #[track_caller]
-fn told(stage: &Stage, line: &str) -> String {
+fn busctl_ok(stage: &Stage, line: &str) -> String {
     busctl(stage, line).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// The lines of `busctl introspect`, without column padding.
 fn description(stage: &Stage, object: &str) -> Vec<String> {
-    let text = told(stage, &format!("introspect {NAME} {object}"));
+    let text = busctl_ok(stage, &format!("introspect {NAME} {object}"));
     text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
 }
 
 fn conf() -> Conf {
     // One announcement when it becomes MASTER.
     let conf = Conf::v3().with("garp_master_delay 0").with("garp_master_repeat 1");
-    conf.after("global_defs {\n  enable_dbus\n}")
+    conf.preceded_by("global_defs {\n  enable_dbus\n}")
 }
 
 /// The interfaces that every object has.
@@ -165,22 +165,25 @@ const STANDARD: [&str; 11] = [
 ];
 
 fn announcements(stage: &Stage) -> usize {
-    let is_one = |packet: &Packet| matches!(packet, Packet::Arp(arp) if arp.gratuitous() && arp.sender.to_string() == VIP);
-    stage.lab.frames().look(|all| all.iter().filter(|seen| is_one(&seen.packet)).count())
+    let is_announcement = |packet: &Packet| matches!(packet, Packet::Arp(arp) if arp.gratuitous() && arp.sender.to_string() == VIP);
+    stage
+        .lab
+        .frames()
+        .with_entries(|all| all.iter().filter(|seen| is_announcement(&seen.packet)).count())
 }
 
 fn service(stage: &mut Stage) {
     let mut bus = Bus::start(stage);
     let conf = conf();
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
-    bus.hears(stage, "Vrrp VrrpStarted");
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
+    stage.wait_acquired(1, VIP, started, conf.down());
+    bus.wait_for_signal(stage, "Vrrp VrrpStarted");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
     // Objects and interfaces.
-    let tree = told(stage, &format!("tree --list {NAME}"));
+    let tree = busctl_ok(stage, &format!("tree --list {NAME}"));
     assert!([DAEMON, INSTANCE].iter().all(|it| tree.lines().any(|line| line == *it)), "{tree}");
-    let own = [
+    let specific = [
         "org.keepalived.Vrrp1.Vrrp interface - - -",
         ".PrintData method - - -",
         ".PrintStats method - - -",
@@ -190,20 +193,20 @@ fn service(stage: &mut Stage) {
         ".VrrpStarted signal - - -",
         ".VrrpStopped signal - - -",
     ];
-    assert_eq!(description(stage, DAEMON), [&STANDARD[..], &own].concat());
-    let own = [
+    assert_eq!(description(stage, DAEMON), [&STANDARD[..], &specific].concat());
+    let specific = [
         "org.keepalived.Vrrp1.Instance interface - - -",
         ".SendGarp method - - -",
         ".Name property s - emits-change",
         ".State property (us) - emits-change",
         ".VrrpStatusChange signal u - -",
     ];
-    assert_eq!(description(stage, INSTANCE), [&STANDARD[..], &own].concat());
+    assert_eq!(description(stage, INSTANCE), [&STANDARD[..], &specific].concat());
 
     // Properties.
     let property = |name| format!("get-property {NAME} {INSTANCE} {OF_INSTANCE} {name}");
-    assert_eq!(told(stage, &property("State")), "(us) 2 \"Master\"\n");
-    assert_eq!(told(stage, &property("Name")), "(s) \"A\"\n");
+    assert_eq!(busctl_ok(stage, &property("State")), "(us) 2 \"Master\"\n");
+    assert_eq!(busctl_ok(stage, &property("Name")), "(s) \"A\"\n");
     for wrong in [
         property("Colour"),
         format!("set-property {NAME} {INSTANCE} {OF_INSTANCE} Name s B"),
@@ -215,56 +218,59 @@ fn service(stage: &mut Stage) {
     }
 
     // Methods.
-    let order = |name| format!("call {NAME} {DAEMON} {OF_DAEMON} {name}");
+    let method_call = |name| format!("call {NAME} {DAEMON} {OF_DAEMON} {name}");
     let before = announcements(stage);
-    told(stage, &format!("call {NAME} {INSTANCE} {OF_INSTANCE} SendGarp"));
+    busctl_ok(stage, &format!("call {NAME} {INSTANCE} {OF_INSTANCE} SendGarp"));
     eventually("another announcement", s(5.0), || announcements(stage) > before);
-    told(stage, &order("PrintData"));
-    stage.file(1, "/tmp/keepalived.data", s(5.0), |text| text.contains("VRRP Topo").then_some(()));
+    busctl_ok(stage, &method_call("PrintData"));
+    stage.wait_file(1, "/tmp/keepalived.data", s(5.0), |text| {
+        text.contains("VRRP Topo").then_some(())
+    });
     let sent = |text: &str| {
         let (_, rest) = text.split_once("Sent:")?;
         rest.split_whitespace().next()?.parse::<u64>().ok()
     };
-    told(stage, &order("PrintStatsClear"));
+    busctl_ok(stage, &method_call("PrintStatsClear"));
     let file = "/tmp/keepalived.stats";
-    assert!(stage.file(1, file, s(5.0), sent) > 0);
-    told(stage, &order("PrintStats"));
+    assert!(stage.wait_file(1, file, s(5.0), sent) > 0);
+    busctl_ok(stage, &method_call("PrintStats"));
 
     // Every user may read properties, but only root may call methods.
     if !e2e::lacks_root() {
         let machine = stage.lab.node(1);
         let nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups busctl --system";
-        for order in ["PrintData", "ReloadConfig"].map(order) {
-            let refusal = machine.command(&format!("{nobody} {order}")).expect_err(&order);
+        for method_call in ["PrintData", "ReloadConfig"].map(method_call) {
+            let refusal =
+                machine.command(&format!("{nobody} {method_call}")).expect_err(&method_call);
             assert!(refusal.to_string().contains("Access denied"), "{refusal}");
         }
         let state = machine.command(&format!("{nobody} {}", property("State")));
-        assert_eq!(state.expect("an answer"), "(us) 2 \"Master\"\n");
+        assert_eq!(state.expect("a reply"), "(us) 2 \"Master\"\n");
     }
 
     // A router with a higher priority starts and stops.
     let better = Conf::v3().priority(200);
     stage.start(2, &better);
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 1");
-    assert_eq!(told(stage, &property("State")), "(us) 1 \"Backup\"\n");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 1");
+    assert_eq!(busctl_ok(stage, &property("State")), "(us) 1 \"Backup\"\n");
     stage.stop(2);
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
     // Replace the instance by a reload.
     let other = Conf { vrid: 52, ..conf };
     stage.lab.write(1, "/run/keepalived.conf", &other.to_string()).expect("a file");
-    told(stage, &order("ReloadConfig"));
-    bus.hears(stage, "Vrrp VrrpReloaded");
-    bus.hears(stage, "Instance/eth0/52/IPv4 VrrpStatusChange 2");
-    let tree = told(stage, &format!("tree --list {NAME}"));
+    busctl_ok(stage, &method_call("ReloadConfig"));
+    bus.wait_for_signal(stage, "Vrrp VrrpReloaded");
+    bus.wait_for_signal(stage, "Instance/eth0/52/IPv4 VrrpStatusChange 2");
+    let tree = busctl_ok(stage, &format!("tree --list {NAME}"));
     assert!(tree.contains("/52/IPv4") && !tree.contains("/51/IPv4"), "{tree}");
 
     // A request to replace the name's owner without queueing (flags 6) gets the reply that the name is taken (3).
     let request = "call org.freedesktop.DBus / org.freedesktop.DBus RequestName su";
-    assert_eq!(told(stage, &format!("{request} {NAME} 6")).trim(), "u 3");
+    assert_eq!(busctl_ok(stage, &format!("{request} {NAME} 6")).trim(), "u 3");
 
     stage.stop(1);
-    bus.hears(stage, "Vrrp VrrpStopped");
+    bus.wait_for_signal(stage, "Vrrp VrrpStopped");
 }
 
 /// Number of lines with this text in n1's log.
@@ -276,31 +282,31 @@ fn lines(stage: &Stage, text: &str) -> usize {
 fn restarts(stage: &mut Stage) {
     let conf = conf();
     let started = stage.start(1, &conf);
-    let held = stage.gets(1, VIP, started, conf.down());
-    stage.log(1, "D-Bus: cannot register org.keepalived.Vrrp1 yet", started, s(5.0));
+    let held = stage.wait_acquired(1, VIP, started, conf.down());
+    stage.wait_log(1, "D-Bus: cannot register org.keepalived.Vrrp1 yet", started, s(5.0));
 
     let mut bus = Bus::start(stage);
-    bus.hears(stage, "Vrrp VrrpStarted");
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
+    bus.wait_for_signal(stage, "Vrrp VrrpStarted");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
     assert_eq!(lines(stage, "cannot register"), 1);
 
     let owner = "call org.freedesktop.DBus / org.freedesktop.DBus GetConnectionUnixProcessID s";
-    let owner = told(stage, &format!("{owner} {NAME}"));
+    let owner = busctl_ok(stage, &format!("{owner} {NAME}"));
     let role: i32 = owner.trim().trim_start_matches("u ").parse().expect("a process id");
 
     // A hung failover role is not reported as MASTER.
     let others = stage.lab.daemon(1).roles().into_iter().filter(|it| *it != role);
     let others: Vec<Pid> = others.map(Pid::from_raw).collect();
     let state = format!("get-property {NAME} {INSTANCE} {OF_INSTANCE} State");
-    for (signal, is_told) in [(Signal::SIGSTOP, false), (Signal::SIGCONT, true)] {
+    for (signal, responds) in [(Signal::SIGSTOP, false), (Signal::SIGCONT, true)] {
         others.iter().for_each(|other| kill(*other, signal).expect("the role runs"));
-        let is_so = || busctl(stage, &state).is_ok() == is_told;
-        eventually(&format!("the effect of {signal}"), s(20.0), is_so);
+        let has_effect = || busctl(stage, &state).is_ok() == responds;
+        eventually(&format!("the effect of {signal}"), s(20.0), has_effect);
     }
 
     kill(Pid::from_raw(role), Signal::SIGKILL).expect("the role runs");
-    bus.hears(stage, "Vrrp VrrpStarted");
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
+    bus.wait_for_signal(stage, "Vrrp VrrpStarted");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
     // A refused reload returns the reason to the caller.
     stage.lab.write(1, "/run/keepalived.conf", "vrrp_instance A {\n").expect("a file");
@@ -308,16 +314,16 @@ fn restarts(stage: &mut Stage) {
     assert!(refusal.expect_err("a broken file").contains("vrrp_instance A cannot be used"));
 
     drop(bus);
-    stage.log(1, "D-Bus: lost the connection to the bus", held, s(5.0));
+    stage.wait_log(1, "D-Bus: lost the connection to the bus", held, s(5.0));
     let mut bus = Bus::start(stage);
-    bus.hears(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
+    bus.wait_for_signal(stage, "Instance/eth0/51/IPv4 VrrpStatusChange 2");
 
     // The policy allows no other name.
-    let renamed = conf.after("global_defs {\n  dbus_service_name org.example.Routers\n}");
+    let renamed = conf.preceded_by("global_defs {\n  dbus_service_name org.example.Routers\n}");
     stage.lab.write(1, "/run/keepalived.conf", &renamed.to_string()).expect("a file");
     let since = stage.lab.now();
-    told(stage, &format!("call {NAME} {DAEMON} {OF_DAEMON} ReloadConfig"));
-    stage.log(1, "D-Bus: cannot register org.example.Routers yet: ", since, s(5.0));
+    busctl_ok(stage, &format!("call {NAME} {DAEMON} {OF_DAEMON} ReloadConfig"));
+    stage.wait_log(1, "D-Bus: cannot register org.example.Routers yet: ", since, s(5.0));
     assert_eq!(lines(stage, "must allow it"), 1);
-    stage.quiet(1, VIP, held + Duration::from_nanos(1));
+    stage.assert_unchanged(1, VIP, held + Duration::from_nanos(1));
 }

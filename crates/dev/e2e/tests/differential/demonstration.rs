@@ -8,14 +8,15 @@ use crate::differential::Scenario;
 use crate::differential::differences::{Difference, shows};
 use crate::differential::stage::{Stage, s};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[Scenario::new("tells_a_failover", tells).scripts()];
+pub(crate) const SCENARIOS: &[Scenario] =
+    &[Scenario::new("describes_each_failover", describes_each_failover).scripts()];
 
-fn tells(stage: &mut Stage) {
-    let begin = Instant::now();
+fn describes_each_failover(stage: &mut Stage) {
+    let start = Instant::now();
     let mut text = Vec::new();
     let report = demo::run(&stage.first, &stage.second, &mut text).expect("the demonstration");
     let stall = e2e::stalled();
-    assert!(begin.elapsed() < s(60.0) + stall, "took {:?}", begin.elapsed());
+    assert!(start.elapsed() < s(60.0) + stall, "took {:?}", start.elapsed());
     let text = String::from_utf8(text).expect("text");
     for line in text.lines() {
         assert!(line.chars().count() <= 80, "wider than a terminal: {line}");
@@ -26,18 +27,18 @@ fn tells(stage: &mut Stage) {
         "planned",
         "Who is master now, and why?",
     ] {
-        assert!(text.contains(words), "does not tell of {words:?}:\n{text}");
+        assert!(text.contains(words), "does not mention {words:?}:\n{text}");
     }
     if stage.first.is_standfast() && stage.second.is_standfast() {
         assert!(text.contains("MB have arrived, over the same connection"), "{text}");
         assert_eq!(report.handover.map(|it| it.failed), Some(0), "{text}");
     }
     // Version 2, one second, priority 100: between two and four intervals, and the skew.
-    let cable = report.cable.silent;
-    let (least, most) = if stage.watches() { (s(0.0), s(2.0)) } else { (s(2.0), s(6.0)) };
+    let cable = report.cable.ping_outage;
+    let (least, most) = if stage.uses_bfd() { (s(0.0), s(2.0)) } else { (s(2.0), s(6.0)) };
     assert!(cable > least && cable < most + stall, "{report:?}");
-    assert!(report.comeback.silent < s(0.5) + stall, "{report:?}");
-    let stop = report.stop.silent;
+    assert!(report.failback.ping_outage < s(0.5) + stall, "{report:?}");
+    let stop = report.stop.ping_outage;
     if shows(&stage.first, Difference::MakesBeforeBreak) {
         assert!(stop < s(0.3) + stall, "{report:?}");
     } else {
@@ -47,6 +48,6 @@ fn tells(stage: &mut Stage) {
     // an outage of a second or two.
     assert!(report.server.failed <= 1, "{report:?}");
     assert_eq!(report.reload.failed, 0, "{report:?}");
-    assert!(report.worker.is_none_or(|it| it.without < s(1.5) + stall), "{report:?}");
-    assert!(report.proxy.without < s(5.0) + stall, "{report:?}");
+    assert!(report.worker.is_none_or(|it| it.http_outage < s(1.5) + stall), "{report:?}");
+    assert!(report.proxy.http_outage < s(5.0) + stall, "{report:?}");
 }

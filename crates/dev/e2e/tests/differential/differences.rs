@@ -8,14 +8,14 @@ use lab::subject::Subject;
 pub(crate) enum Difference {
     /// A virtual address that another program deletes is restored at once. Keepalived sends priority 0, enters BACKUP
     /// and becomes MASTER again after its timer.
-    PutsBack,
+    RestoresAddress,
     /// When the VRRP process is killed, the address stays and no other node notices. Keepalived's new process first
     /// removes the address.
     SurvivesKill,
     /// A planned stop keeps the address until the successor has it. Keepalived removes it first.
     MakesBeforeBreak,
     /// With `fast_takeover on` on both nodes, BFD monitors the master.
-    WatchesByBfd,
+    MonitorsByBfd,
 }
 
 /// Whether `subject` shows the behaviour.

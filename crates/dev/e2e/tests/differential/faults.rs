@@ -9,7 +9,7 @@ use crate::differential::Scenario;
 use crate::differential::conf::{Conf, VIP, VIP6};
 use crate::differential::differences::{Difference, shows};
 use crate::differential::packets::announced;
-use crate::differential::stage::{Stage, ip, s, took};
+use crate::differential::stage::{Stage, assert_duration, ip, s};
 
 /// The hooks for both directions.
 const BOTH: &[&str] = &["input", "output"];
@@ -36,12 +36,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         filter_closes(stage, 2, &["input"], JUST_TOO_LATE);
     }),
     Scenario::new("backup_is_moved_by_its_hypervisor", backup_moved),
-    Scenario::new("backup_takes_over_and_fails_unheard", |stage| fails_unheard(stage, false))
+    Scenario::new("backup_takes_over_and_fails_unnoticed", |stage| fails_unnoticed(stage, false))
         .links(2)
         .standfast_only(),
-    Scenario::new("backup_with_a_bfd_instance_fails_unheard", |stage| fails_unheard(stage, true))
-        .links(2)
-        .standfast_only(),
+    Scenario::new("backup_with_a_bfd_instance_fails_unnoticed", |stage| {
+        fails_unnoticed(stage, true)
+    })
+    .links(2)
+    .standfast_only(),
     Scenario::new("udev_gives_a_vmac_a_strict_filter", strict_filter).alone(),
     Scenario::new("silent_network", silent_network),
     Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
@@ -49,7 +51,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("role_killed_while_backup", backup_role_killed),
     Scenario::new("parent_killed", parent_killed),
     Scenario::new("master_killed_and_started_again", killed_and_started).standfast_only(),
-    Scenario::new("address_deleted_by_somebody", address_deleted),
+    Scenario::new("address_deleted_by_another_program", address_deleted),
     Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
     Scenario::new("own_address_removed_and_back", own_address).alone(),
     Scenario::new("unicast_source_is_away_for_a_moment", source_away).standfast_only(),
@@ -64,11 +66,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 fn pair(stage: &mut Stage, conf: &Conf, vip: &str) -> (Conf, Conf) {
     let (high, low) = (conf.clone().priority(150), conf.clone());
     let started = stage.start(1, &high);
-    stage.gets(1, vip, started, high.down());
+    stage.wait_acquired(1, vip, started, high.down());
     let listening = stage.start(2, &low);
-    stage.ready(2, listening);
-    stage.pass(1, 2, high.interval());
-    stage.quiet(2, vip, started);
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 2, high.interval());
+    stage.assert_unchanged(2, vip, started);
     (high, low)
 }
 
@@ -77,21 +79,21 @@ fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
     // The master loses its carrier and releases the address. The backup waits for its full timer.
-    stage.loses(1, vip, pulled, s(0.0));
-    stage.log(1, "Entering FAULT STATE", pulled, s(0.0));
-    let taken = stage.gets(2, vip, pulled, low.down());
-    took(taken - last, low.down());
+    stage.wait_released(1, vip, pulled, s(0.0));
+    stage.wait_log(1, "Entering FAULT STATE", pulled, s(0.0));
+    let taken = stage.wait_acquired(2, vip, pulled, low.down());
+    assert_duration(taken - last, low.down());
     let plugged = stage.lab.plug(1, 0).expect("plug");
-    stage.gets(1, vip, plugged, high.down());
-    stage.loses(2, vip, plugged, high.down());
-    stage.pass(1, 3, high.interval());
-    stage.holds(1, vip, true);
-    stage.holds(2, vip, false);
+    stage.wait_acquired(1, vip, plugged, high.down());
+    stage.wait_released(2, vip, plugged, high.down());
+    stage.wait_adverts(1, 3, high.interval());
+    stage.assert_holds(1, vip, true);
+    stage.assert_holds(2, vip, false);
 }
 
 /// Waits until n2 monitors its master by BFD, if this pair supports that.
-fn await_watch(stage: &Stage) {
-    if stage.watches() {
+fn wait_for_bfd(stage: &Stage) {
+    if stage.uses_bfd() {
         let status = || stage.lab.node(2).command("/run/lab/standfast status").unwrap_or_default();
         eventually("n2 uses BFD", s(10.0), || contains(status(), "s (BFD) if the master fails"));
     }
@@ -101,7 +103,7 @@ fn await_watch(stage: &Stage) {
 /// happens.
 fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     let nft = |stage: &Stage, text: &str| {
-        stage.lab.node(node).feed(&["nft", "-f", "-"], text).expect("nft");
+        stage.lab.node(node).run_with_input(&["nft", "-f", "-"], text).expect("nft");
     };
     let table = |name: &str, policy: &str, rule: &str| {
         let chain = |hook| {
@@ -116,19 +118,19 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     };
     nft(stage, &table("usual", "accept", ESTABLISHED));
     let (high, _) = pair(stage, &Conf::fast(), VIP);
-    await_watch(stage);
+    wait_for_bfd(stage);
     let closed = stage.lab.now();
     nft(stage, &table("closed", "drop", passes));
     std::thread::sleep(s(1.0));
     nft(stage, "delete table inet closed\n");
-    stage.pass(1, 1, high.interval());
-    stage.quiet(2, VIP, closed);
+    stage.wait_adverts(1, 1, high.interval());
+    stage.assert_unchanged(2, VIP, closed);
 }
 
 /// The backup is suspended, and resumes shortly before its network does. No takeover happens.
 fn backup_moved(stage: &mut Stage) {
     let (high, _) = pair(stage, &Conf::fast(), VIP);
-    await_watch(stage);
+    wait_for_bfd(stage);
     let (role, stopped) = (role(stage, 2), stage.lab.now());
     kill(role, Signal::SIGSTOP).expect("stop");
     stage.lab.mute(2, 0).expect("cut off");
@@ -136,31 +138,31 @@ fn backup_moved(stage: &mut Stage) {
     kill(role, Signal::SIGCONT).expect("continue");
     std::thread::sleep(s(0.5));
     stage.lab.unmute(2, 0).expect("reconnect");
-    stage.pass(1, 1, high.interval());
-    stage.quiet(2, VIP, stopped);
+    stage.wait_adverts(1, 1, high.interval());
+    stage.assert_unchanged(2, VIP, stopped);
 }
 
 /// The master is cut off briefly, while the backup takes over the clients and enters FAULT. The master receives no
 /// advert from it, but must still announce the address again.
-fn fails_unheard(stage: &mut Stage, has_session: bool) {
+fn fails_unnoticed(stage: &mut Stage, has_session: bool) {
     let conf = Conf::fast().with("garp_master_delay 0").with("track_interface {\n eth1\n }");
     let towards = |node: u8| {
         let timers = "min_rx 100\n min_tx 100";
         let session = format!("bfd_instance P {{\n neighbor_ip 198.51.100.{node}\n {timers}\n}}");
-        conf.clone().after(if has_session { &session } else { "" })
+        conf.clone().preceded_by(if has_session { &session } else { "" })
     };
     let (high, low) = (towards(2).priority(150), towards(1));
     let started = stage.start(1, &high);
-    stage.gets(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
     let listening = stage.start(2, &low);
-    stage.ready(2, listening);
-    stage.pass(1, 2, high.interval());
-    stage.quiet(2, VIP, started);
-    await_watch(stage);
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 2, high.interval());
+    stage.assert_unchanged(2, VIP, started);
+    wait_for_bfd(stage);
     let cut = stage.lab.mute(1, 0).expect("cut off");
-    stage.gets(2, VIP, cut, low.down());
+    stage.wait_acquired(2, VIP, cut, low.down());
     let pulled = stage.lab.pull(2, 1).expect("pull");
-    stage.loses(2, VIP, pulled, s(2.0));
+    stage.wait_released(2, VIP, pulled, s(2.0));
     let back = stage.lab.unmute(1, 0).expect("reconnect");
     let again = || announced(stage, 1, VIP, back).pop();
     eventually("n1 announces the address again", s(10.0), again);
@@ -171,30 +173,30 @@ fn fails_unheard(stage: &mut Stage, has_session: bool) {
 fn source_away(stage: &mut Stage) {
     let high = Conf::fast().unicast(1, &[1, 2]).priority(150);
     let started = stage.start(1, &high);
-    stage.gets(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
     stage.start(2, &Conf::fast().unicast(2, &[1, 2]));
-    await_watch(stage);
+    wait_for_bfd(stage);
     let removed = stage.lab.now();
     stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
     std::thread::sleep(s(1.0));
     stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
-    stage.pass(1, 1, high.interval());
-    stage.quiet(2, VIP, removed);
+    stage.wait_adverts(1, 1, high.interval());
+    stage.assert_unchanged(2, VIP, removed);
 }
 
-/// The master loses its own address, and an administrator sets the VIP there before that is back. The other node has the
-/// VIP by then, so its kernel would drop adverts from it.
+/// The master loses its own address, and an administrator sets the VIP there before that is back. The other node has
+/// the VIP by then, so its kernel would drop adverts from it.
 fn vip_by_hand(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v3(), VIP);
     let removed = stage.lab.now();
     stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
-    stage.gets(2, VIP, removed, low.down());
-    stage.loses(1, VIP, removed, s(0.0));
+    stage.wait_acquired(2, VIP, removed, low.down());
+    stage.wait_released(1, VIP, removed, s(0.0));
     let back = stage.lab.now();
     for address in [&format!("{VIP}/32"), "198.51.100.1/24"] {
         stage.lab.node(1).command(&format!("ip address add {address} dev eth0")).expect("ip");
     }
-    stage.loses(2, VIP, back, high.down());
+    stage.wait_released(2, VIP, back, high.down());
 }
 
 /// Many users give the preferred node priority 255, although its VIP floats like any other. Losing its own address also
@@ -204,17 +206,17 @@ fn priority_255_loses_its_address(stage: &mut Stage) {
     // With a longer prefix the VIP is not removed together with the node's own address.
     let preferred = backup.clone().vips(&[&format!("{VIP}/32")]).priority(255);
     let started = stage.start(1, &preferred);
-    stage.gets(1, VIP, started, preferred.down());
+    stage.wait_acquired(1, VIP, started, preferred.down());
     let listening = stage.start(2, &backup);
-    stage.ready(2, listening);
-    stage.pass(1, 2, preferred.interval());
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 2, preferred.interval());
     let removed = stage.lab.now();
     stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
-    stage.gets(2, VIP, removed, backup.down());
-    stage.loses(1, VIP, removed, s(0.0));
+    stage.wait_acquired(2, VIP, removed, backup.down());
+    stage.wait_released(1, VIP, removed, s(0.0));
     let back = stage.lab.now();
     stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
-    stage.loses(2, VIP, back, preferred.down());
+    stage.wait_released(2, VIP, back, preferred.down());
 }
 
 /// Sets a strict `rp_filter` on the VMAC, as udev does on each new interface if `sysctl.d` says so.
@@ -222,12 +224,13 @@ fn strict_filter(stage: &mut Stage) {
     const FILE: &str = "/proc/sys/net/ipv4/conf/v0/rp_filter";
     let conf = Conf::v3().with("use_vmac v0");
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
+    stage.wait_acquired(1, VIP, started, conf.down());
     let node = stage.lab.node(1);
-    node.feed(&["tee", FILE], "1\n").expect("the setting");
-    let expected = if shows(&stage.subject(1), Difference::PutsBack) { "0" } else { "1" };
-    let is_so = || (node.command(&format!("cat {FILE}")).ok()?.trim() == expected).then_some(());
-    eventually(&format!("rp_filter is {expected}"), s(5.0), is_so);
+    node.run_with_input(&["tee", FILE], "1\n").expect("the setting");
+    let expected = if shows(&stage.subject(1), Difference::RestoresAddress) { "0" } else { "1" };
+    let has_value =
+        || (node.command(&format!("cat {FILE}")).ok()?.trim() == expected).then_some(());
+    eventually(&format!("rp_filter is {expected}"), s(5.0), has_value);
 }
 
 /// With one advert per second and no BFD, a short gap causes no failover, and a failover takes three intervals.
@@ -236,27 +239,27 @@ fn usual_file(stage: &mut Stage) {
     let cut = stage.lab.mute(1, 0).expect("cut off");
     std::thread::sleep(s(0.5));
     stage.lab.unmute(1, 0).expect("reconnect");
-    stage.pass(1, 1, high.interval());
-    stage.quiet(2, VIP, cut);
+    stage.wait_adverts(1, 1, high.interval());
+    stage.assert_unchanged(2, VIP, cut);
     for node in [1, 2] {
         let sockets = stage.lab.node(node).command("ss -Huan").expect("ss");
         assert_eq!(sockets.trim(), "", "UDP sockets of n{node}");
     }
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
-    took(stage.gets(2, VIP, pulled, low.down()) - last, low.down());
+    assert_duration(stage.wait_acquired(2, VIP, pulled, low.down()) - last, low.down());
 }
 
 fn fast_takeover(stage: &mut Stage) {
     let (_, low) = pair(stage, &Conf::fast(), VIP);
-    await_watch(stage);
+    wait_for_bfd(stage);
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
-    let taken = stage.gets(2, VIP, pulled, low.down());
-    if stage.watches() {
+    let taken = stage.wait_acquired(2, VIP, pulled, low.down());
+    if stage.uses_bfd() {
         assert!(taken - pulled < s(1.0) + e2e::stalled(), "taken over after {:?}", taken - pulled);
     } else {
-        took(taken - last, low.down());
+        assert_duration(taken - last, low.down());
     }
 }
 
@@ -265,13 +268,13 @@ fn silent_network(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v3(), VIP);
     let cut = stage.lab.mute(1, 0).expect("cut off");
     let last = stage.last_advert(1, cut);
-    let taken = stage.gets(2, VIP, cut, low.down());
-    took(taken - last, low.down());
-    stage.pass(1, 2, high.interval());
-    stage.quiet(1, VIP, cut);
+    let taken = stage.wait_acquired(2, VIP, cut, low.down());
+    assert_duration(taken - last, low.down());
+    stage.wait_adverts(1, 2, high.interval());
+    stage.assert_unchanged(1, VIP, cut);
     let healed = stage.lab.unmute(1, 0).expect("reconnect");
-    stage.loses(2, VIP, healed, high.interval());
-    stage.quiet(1, VIP, cut);
+    stage.wait_released(2, VIP, healed, high.interval());
+    stage.assert_unchanged(1, VIP, cut);
 }
 
 /// A gateway routes its network's traffic to an uplink. Adverts to its peer must not take that route.
@@ -281,8 +284,8 @@ fn source_rule(stage: &mut Stage) {
         .with("virtual_routes {\n default via 198.51.100.253 table 9\n }")
         .with("virtual_rules {\n from 198.51.100.0/24 table 9 priority 5\n }");
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
-    stage.pass(1, 3, conf.interval());
+    stage.wait_acquired(1, VIP, started, conf.down());
+    stage.wait_adverts(1, 3, conf.interval());
 }
 
 /// The pid of the VRRP process.
@@ -298,17 +301,19 @@ fn role_killed(stage: &mut Stage) {
     let killed = stage.lab.now();
     kill(old, Signal::SIGKILL).expect("kill");
     let (_, advert) =
-        stage.advert(1, killed, high.down() + s(2.0), "the old priority", |it| it.priority == 150);
+        stage.wait_advert(1, killed, high.down() + s(2.0), "the old priority", |it| {
+            it.priority == 150
+        });
     assert_eq!(advert.addresses, [ip(VIP)]);
-    stage.pass(1, 5, high.interval());
+    stage.wait_adverts(1, 5, high.interval());
     assert_ne!(role(stage, 1), old);
-    stage.holds(1, VIP, true);
-    stage.holds(2, VIP, false);
+    stage.assert_holds(1, VIP, true);
+    stage.assert_holds(2, VIP, false);
     if shows(&stage.first, Difference::SurvivesKill) {
-        stage.quiet(1, VIP, killed);
-        stage.quiet(2, VIP, killed);
-        let farewell = stage.lab.adverts(1, killed).into_iter().any(|(_, it)| it.priority == 0);
-        assert!(!farewell, "a farewell although it went on");
+        stage.assert_unchanged(1, VIP, killed);
+        stage.assert_unchanged(2, VIP, killed);
+        let has_resigned = stage.lab.adverts(1, killed).into_iter().any(|(_, it)| it.priority == 0);
+        assert!(!has_resigned, "priority 0 was sent although the node stayed MASTER");
     }
 }
 
@@ -316,12 +321,12 @@ fn backup_role_killed(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v3(), VIP);
     let killed = stage.lab.now();
     kill(role(stage, 2), Signal::SIGKILL).expect("kill");
-    stage.pass(1, 8, high.interval());
-    stage.quiet(2, VIP, killed);
-    stage.quiet(1, VIP, killed);
+    stage.wait_adverts(1, 8, high.interval());
+    stage.assert_unchanged(2, VIP, killed);
+    stage.assert_unchanged(1, VIP, killed);
     // The restarted backup can still take over.
     let stopping = stage.stop(1);
-    stage.gets(2, VIP, stopping, low.down());
+    stage.wait_acquired(2, VIP, stopping, low.down());
 }
 
 /// The VRRP process must exit when its parent dies.
@@ -329,17 +334,17 @@ fn parent_killed(stage: &mut Stage) {
     let (_, low) = pair(stage, &Conf::v3(), VIP);
     let killed = stage.lab.now();
     stage.lab.daemon(1).signal(Signal::SIGKILL);
-    stage.loses(1, VIP, killed, s(0.5));
-    let (farewell, _) = stage.advert(1, killed, s(0.0), "priority 0", |it| it.priority == 0);
-    let taken = stage.gets(2, VIP, killed, low.skew());
-    took(taken - farewell, low.skew());
+    stage.wait_released(1, VIP, killed, s(0.5));
+    let (resigned, _) = stage.wait_advert(1, killed, s(0.0), "priority 0", |it| it.priority == 0);
+    let taken = stage.wait_acquired(2, VIP, killed, low.skew());
+    assert_duration(taken - resigned, low.skew());
 }
 
 /// The kernel of n1 keeps responding for the address, and may keep the clients, until the next daemon removes it.
 fn killed_and_started(stage: &mut Stage) {
     let conf = Conf::fast().with("nopreempt").with("garp_master_delay 60");
     let (high, low) = pair(stage, &conf, VIP);
-    await_watch(stage);
+    wait_for_bfd(stage);
     let killed = stage.lab.now();
     let daemon = stage.lab.daemon(1);
     // Stop all processes first, or one would notice the death of another and remove the address.
@@ -347,10 +352,10 @@ fn killed_and_started(stage: &mut Stage) {
         kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("a process of the daemon");
     }
     daemon.kill_tree();
-    stage.gets(2, VIP, killed, low.down());
-    stage.pass(2, 1, low.interval());
+    stage.wait_acquired(2, VIP, killed, low.down());
+    stage.wait_adverts(2, 1, low.interval());
     let started = stage.start(1, &high);
-    let removed = stage.loses(1, VIP, started, s(2.0));
+    let removed = stage.wait_released(1, VIP, started, s(2.0));
     let again = || announced(stage, 2, VIP, removed).pop();
     eventually("n2 announces the address again", s(5.0), again);
 }
@@ -359,19 +364,19 @@ fn address_deleted(stage: &mut Stage) {
     let (high, _) = pair(stage, &Conf::v3(), VIP);
     let deleted = stage.lab.now();
     stage.lab.node(1).command(&format!("ip addr del {VIP}/32 dev eth0")).expect("ip");
-    let lost = stage.loses(1, VIP, deleted, s(0.0));
-    let back = stage.gets(1, VIP, deleted, high.down() + high.interval());
-    stage.pass(1, 3, high.interval());
-    stage.holds(1, VIP, true);
-    stage.holds(2, VIP, false);
-    let farewell = stage.lab.adverts(1, deleted).into_iter().any(|(_, it)| it.priority == 0);
-    if shows(&stage.first, Difference::PutsBack) {
-        took(back - deleted, s(0.0));
+    let lost = stage.wait_released(1, VIP, deleted, s(0.0));
+    let back = stage.wait_acquired(1, VIP, deleted, high.down() + high.interval());
+    stage.wait_adverts(1, 3, high.interval());
+    stage.assert_holds(1, VIP, true);
+    stage.assert_holds(2, VIP, false);
+    let has_resigned = stage.lab.adverts(1, deleted).into_iter().any(|(_, it)| it.priority == 0);
+    if shows(&stage.first, Difference::RestoresAddress) {
+        assert_duration(back - deleted, s(0.0));
         assert!(back - lost < high.skew() * 4 + e2e::stalled(), "put back after {:?}", back - lost);
-        assert!(!farewell, "a farewell although it went on");
-        stage.quiet(2, VIP, deleted);
+        assert!(!has_resigned, "priority 0 was sent although the node stayed MASTER");
+        stage.assert_unchanged(2, VIP, deleted);
     } else {
-        assert!(farewell, "Keepalived gives up for one cycle");
+        assert!(has_resigned, "Keepalived gives up for one cycle");
     }
 }
 
@@ -380,24 +385,24 @@ fn address_deleted_alone(stage: &mut Stage) {
     stage.stop(2);
     let deleted = stage.lab.now();
     stage.lab.node(1).command(&format!("ip addr del {VIP}/32 dev eth0")).expect("ip");
-    stage.gets(1, VIP, deleted, high.down() + high.interval());
-    stage.pass(1, 2, high.interval());
-    stage.holds(1, VIP, true);
+    stage.wait_acquired(1, VIP, deleted, high.down() + high.interval());
+    stage.wait_adverts(1, 2, high.interval());
+    stage.assert_holds(1, VIP, true);
 }
 
 /// Without an address of its own there is no source for the advertisements.
 fn own_address(stage: &mut Stage) {
     let conf = Conf::v3().priority(150);
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
+    stage.wait_acquired(1, VIP, started, conf.down());
     let node = stage.lab.node(1);
     let removed = stage.lab.now();
     node.command("ip addr del 198.51.100.1/24 dev eth0").expect("ip");
-    stage.log(1, "Entering FAULT STATE", removed, s(0.5));
-    stage.loses(1, VIP, removed, s(0.5));
+    stage.wait_log(1, "Entering FAULT STATE", removed, s(0.5));
+    stage.wait_released(1, VIP, removed, s(0.5));
     let restored = stage.lab.now();
     stage.lab.node(1).command("ip addr add 198.51.100.1/24 dev eth0").expect("ip");
-    stage.gets(1, VIP, restored, conf.down());
+    stage.wait_acquired(1, VIP, restored, conf.down());
 }
 
 /// Adverts use a dedicated cable. When the master is powered off, the backup loses the carrier there, and its network
@@ -406,34 +411,34 @@ fn direct_cable(stage: &mut Stage) {
     let conf = Conf::v3().vips(&[&format!("{VIP} dev eth1")]).with("dont_track_primary");
     let (high, low) = (conf.clone().unicast(1, &[1, 2]).priority(150), conf.unicast(2, &[1, 2]));
     let started = stage.start(1, &high);
-    stage.gets(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
     let listening = stage.start(2, &low);
-    stage.ready(2, listening);
+    stage.wait_backup(2, listening);
     let pulled = stage.lab.pull(2, 0).expect("pull");
     stage.lab.node(2).command("ip addr del 198.51.100.2/24 dev eth0").expect("ip");
-    stage.gets(2, VIP, pulled, low.down());
+    stage.wait_acquired(2, VIP, pulled, low.down());
 }
 
 fn interface_down(stage: &mut Stage) {
     let (high, low) = pair(stage, &Conf::v3(), VIP);
     let down = stage.lab.now();
     stage.lab.node(1).command("ip link set eth0 down").expect("ip");
-    stage.gets(2, VIP, down, low.down());
-    stage.loses(1, VIP, down, s(0.5));
+    stage.wait_acquired(2, VIP, down, low.down());
+    stage.wait_released(1, VIP, down, s(0.5));
     let up = stage.lab.now();
     stage.lab.node(1).command("ip link set eth0 up").expect("ip");
-    stage.gets(1, VIP, up, high.down());
-    stage.loses(2, VIP, up, high.down());
+    stage.wait_acquired(1, VIP, up, high.down());
+    stage.wait_released(2, VIP, up, high.down());
 }
 
 /// What the client sees of a planned stop.
 fn planned_stop(stage: &mut Stage) {
     let (_, low) = pair(stage, &Conf::v3(), VIP);
     let meter = stage.lab.meter(ip(VIP), s(0.001)).expect("meter");
-    assert!(meter.wait_answer(stage.lab.now(), s(2.0)).is_some(), "the address answers");
+    assert!(meter.wait_reply(stage.lab.now(), s(2.0)).is_some(), "the address responds");
     let stopping = stage.stop(1);
-    let taken = stage.gets(2, VIP, stopping, low.skew());
-    assert!(meter.wait_answer(taken + s(0.02), s(3.0)).is_some(), "the successor answers");
+    let taken = stage.wait_acquired(2, VIP, stopping, low.skew());
+    assert!(meter.wait_reply(taken + s(0.02), s(3.0)).is_some(), "the new master responds");
     let outage = meter.outage_since(stopping).longest;
     if shows(&stage.first, Difference::MakesBeforeBreak) {
         assert!(
@@ -442,6 +447,6 @@ fn planned_stop(stage: &mut Stage) {
         );
     } else {
         // The address is removed just before or after the priority 0 advert, and the backup waits for its skew time.
-        took(outage, low.skew());
+        assert_duration(outage, low.skew());
     }
 }

@@ -27,13 +27,13 @@ fn group(priority: u8, extra: &str) -> (Conf, String) {
 fn pair(stage: &mut Stage) -> (Conf, Conf) {
     let ((high, one), (low, two)) = (group(150, ""), group(100, ""));
     let started = stage.start_text(1, &one);
-    stage.gets(1, VIP, started, high.down());
-    stage.gets(1, VIP_B, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP_B, started, high.down());
     let listening = stage.start_text(2, &two);
-    stage.ready(2, listening);
-    stage.pass(1, 12, high.interval());
-    stage.quiet(2, VIP, started);
-    stage.quiet(2, VIP_B, started);
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 12, high.interval());
+    stage.assert_unchanged(2, VIP, started);
+    stage.assert_unchanged(2, VIP_B, started);
     (high, low)
 }
 
@@ -41,45 +41,45 @@ fn together(stage: &mut Stage) {
     pair(stage);
 }
 
-fn moved(stage: &Stage, since: std::time::Duration, low: &Conf) {
-    stage.gets(2, VIP, since, low.down() * 2);
-    stage.gets(2, VIP_B, since, low.down() * 2);
-    stage.loses(1, VIP, since, s(0.5));
-    stage.loses(1, VIP_B, since, s(0.5));
+fn assert_moved(stage: &Stage, since: std::time::Duration, low: &Conf) {
+    stage.wait_acquired(2, VIP, since, low.down() * 2);
+    stage.wait_acquired(2, VIP_B, since, low.down() * 2);
+    stage.wait_released(1, VIP, since, s(0.5));
+    stage.wait_released(1, VIP_B, since, s(0.5));
 }
 
 fn one_cable(stage: &mut Stage) {
     let (high, low) = pair(stage);
     let pulled = stage.lab.pull(1, 1).expect("pull");
-    moved(stage, pulled, &low);
-    stage.pass(2, 6, low.interval());
-    stage.holds(1, VIP, false);
+    assert_moved(stage, pulled, &low);
+    stage.wait_adverts(2, 6, low.interval());
+    stage.assert_holds(1, VIP, false);
     let plugged = stage.lab.plug(1, 1).expect("plug");
-    stage.gets(1, VIP, plugged, high.down() * 2);
-    stage.gets(1, VIP_B, plugged, high.down() * 2);
-    stage.loses(2, VIP, plugged, high.down() * 2);
-    stage.loses(2, VIP_B, plugged, high.down() * 2);
+    stage.wait_acquired(1, VIP, plugged, high.down() * 2);
+    stage.wait_acquired(1, VIP_B, plugged, high.down() * 2);
+    stage.wait_released(2, VIP, plugged, high.down() * 2);
+    stage.wait_released(2, VIP_B, plugged, high.down() * 2);
 }
 
 /// The backup receives adverts for only one of two instances. Its group must not take over just the other.
 fn one_silent_link(stage: &mut Stage) {
     let (high, _) = pair(stage);
     let cut = stage.lab.mute(1, 1).expect("cut off");
-    stage.pass(1, 16, high.interval());
+    stage.wait_adverts(1, 16, high.interval());
     // n2 still receives adverts for A, so B cannot become MASTER: all members must be ready.
-    stage.quiet(2, VIP, cut);
-    stage.quiet(2, VIP_B, cut);
-    stage.holds(1, VIP, true);
-    stage.holds(1, VIP_B, true);
+    stage.assert_unchanged(2, VIP, cut);
+    stage.assert_unchanged(2, VIP_B, cut);
+    stage.assert_holds(1, VIP, true);
+    stage.assert_holds(1, VIP_B, true);
 }
 
 fn planned_stop(stage: &mut Stage) {
     let (_, low) = pair(stage);
     let stopping = stage.stop(1);
-    stage.gets(2, VIP, stopping, low.skew());
-    stage.gets(2, VIP_B, stopping, low.skew());
-    stage.holds(1, VIP, false);
-    stage.holds(1, VIP_B, false);
+    stage.wait_acquired(2, VIP, stopping, low.skew());
+    stage.wait_acquired(2, VIP_B, stopping, low.skew());
+    stage.assert_holds(1, VIP, false);
+    stage.assert_holds(1, VIP_B, false);
 }
 
 /// A file tracked by the group takes all members into FAULT.
@@ -89,14 +89,14 @@ fn group_tracking(stage: &mut Stage) {
     let ((high, one), (low, two)) = (group(150, extra), group(100, ""));
     stage.lab.write(1, "/tmp/track", "0").expect("write");
     let started = stage.start_text(1, &format!("{file}{one}"));
-    stage.gets(1, VIP, started, high.down());
-    stage.gets(1, VIP_B, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP_B, started, high.down());
     let listening = stage.start_text(2, &two);
-    stage.ready(2, listening);
-    stage.pass(1, 2, high.interval());
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 2, high.interval());
     let failed = stage.lab.now();
     stage.lab.write(1, "/tmp/track", "-254").expect("write");
-    moved(stage, failed, &low);
+    assert_moved(stage, failed, &low);
 }
 
 /// A file that a member tracks with its default weight: any number but 0 is a fault of the group.
@@ -105,10 +105,10 @@ fn member_tracking(stage: &mut Stage) {
     let one = one.replacen("interface eth0", "interface eth0\n  track_file {\n    f\n  }", 1);
     stage.lab.write(1, "/tmp/track", "0").expect("write");
     let started = stage.start_text(1, &format!("track_file f {{\n  file /tmp/track\n}}\n{one}"));
-    stage.gets(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
     let listening = stage.start_text(2, &two);
-    stage.ready(2, listening);
+    stage.wait_backup(2, listening);
     let failed = stage.lab.now();
     stage.lab.write(1, "/tmp/track", "1").expect("write");
-    moved(stage, failed, &low);
+    assert_moved(stage, failed, &low);
 }

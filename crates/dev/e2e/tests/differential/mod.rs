@@ -37,15 +37,15 @@ pub(crate) struct Scenario {
     plan: Plan,
     /// Selects the pairs of programs to test. Keepalived's defects rule out some pairs.
     pairs: fn(&Subject, &Subject) -> bool,
-    play: fn(&mut Stage),
+    body: fn(&mut Stage),
     /// n1 runs scripts.
     scripts: bool,
 }
 
 impl Scenario {
     /// Two machines with one link.
-    pub(crate) const fn new(name: &'static str, play: fn(&mut Stage)) -> Self {
-        Self { name, plan: Plan { nodes: 2, links: 1 }, pairs: |_, _| true, play, scripts: false }
+    pub(crate) const fn new(name: &'static str, body: fn(&mut Stage)) -> Self {
+        Self { name, plan: Plan { nodes: 2, links: 1 }, pairs: |_, _| true, body, scripts: false }
     }
 
     /// More links per machine.
@@ -117,7 +117,7 @@ fn tests() -> Outcome<Vec<Test>> {
             for (first, second) in pairs().filter(|(first, it)| (scenario.pairs)(first, it)) {
                 let name = format!("{family}::{} ({first}, {second})", scenario.name);
                 let pair = (first.clone(), second.clone());
-                let test = Test::new(name, move || play(scenario, &pair.0, &pair.1))
+                let test = Test::new(name, move || run_scenario(scenario, &pair.0, &pair.1))
                     .has_standfast(first.is_standfast() || second.is_standfast())
                     .needs_root(scenario.scripts && !first.is_standfast());
                 tests.push(test);
@@ -127,8 +127,8 @@ fn tests() -> Outcome<Vec<Test>> {
     Ok(tests)
 }
 
-fn play(scenario: &Scenario, first: &Subject, second: &Subject) -> Outcome {
+fn run_scenario(scenario: &Scenario, first: &Subject, second: &Subject) -> Outcome {
     let mut stage = Stage::build(scenario.plan, first, second)?;
-    let played = e2e::catch(|| (scenario.play)(&mut stage));
-    Ok(played.map_err(|message| format!("{message}\n{}", stage.lab.story()))?)
+    let result = e2e::catch(|| (scenario.body)(&mut stage));
+    Ok(result.map_err(|message| format!("{message}\n{}", stage.lab.diagnostics()))?)
 }

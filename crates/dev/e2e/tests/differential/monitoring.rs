@@ -19,7 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         silent_master(stage, &Conf::v2(), &Conf::v2().vips(&[VIP, "198.51.100.101"]));
     })
     .beside_keepalived(),
-    Scenario::new("a_virtual_mac_is_not_asked_for", virtual_mac).beside_keepalived(),
+    Scenario::new("no_arp_probe_with_a_virtual_mac", virtual_mac).beside_keepalived(),
 ];
 
 fn password(word: &str) -> Conf {
@@ -29,17 +29,17 @@ fn password(word: &str) -> Conf {
 /// Starts both nodes with mismatched configurations, so that both become MASTER.
 fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     let started = stage.start(1, &ours.clone().priority(150));
-    stage.gets(1, VIP, started, ours.down());
+    stage.wait_acquired(1, VIP, started, ours.down());
     let started = stage.start(2, theirs);
-    stage.gets(2, VIP, started, theirs.down() * 2);
+    stage.wait_acquired(2, VIP, started, theirs.down() * 2);
 }
 
 /// Waits until `standfast status --check` on the first machine prints `wanted`.
 #[track_caller]
-fn says(stage: &Stage, wanted: &str) {
+fn wait_for_check(stage: &Stage, wanted: &str) {
     let check = ["/run/lab/standfast", "status", "--check"];
-    let said = || stage.lab.node(1).told(&check).expect("it runs");
-    eventually(wanted, s(20.0), || contains(said(), wanted));
+    let output = || stage.lab.node(1).output(&check).expect("it runs");
+    eventually(wanted, s(20.0), || contains(output(), wanted));
 }
 
 fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
@@ -47,23 +47,25 @@ fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
     split(stage, ours, theirs);
     let found = format!("198.51.100.2 also replies to ARP for {VIP}");
     assert!(stage.lab.daemon(1).wait_line(&found, s(0.0), s(20.0)).is_some(), "not `{found}`");
-    says(stage, CRITICAL);
+    wait_for_check(stage, CRITICAL);
 
     // A restarted role must detect the other master without any advert.
     let role = stage.lab.daemon(1).roles()[0];
     kill(Pid::from_raw(role), Signal::SIGKILL).expect("kill");
-    says(stage, CRITICAL);
+    wait_for_check(stage, CRITICAL);
 
     stage.stop(2);
     stage.start(2, ours);
-    says(stage, "OK: ");
+    wait_for_check(stage, "OK: ");
 }
 
 /// No ARP probe is sent with a VMAC, because the reply would move the switch's entry to the other node.
 fn virtual_mac(stage: &mut Stage) {
     let conf = |word| password(word).with("use_vmac");
     split(stage, &conf("ours"), &conf("theirs"));
-    stage.pass(1, 5, Conf::v2().interval());
+    stage.wait_adverts(1, 5, Conf::v2().interval());
     let is_probe = |it: &Packet| matches!(it, Packet::Arp(arp) if arp.sender.is_unspecified());
-    assert!(!stage.lab.frames().look(|frames| frames.iter().any(|it| is_probe(&it.packet))));
+    assert!(
+        !stage.lab.frames().with_entries(|frames| frames.iter().any(|it| is_probe(&it.packet)))
+    );
 }

@@ -21,14 +21,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 /// n1 and n2 are cut off from each other and both master, with the same configuration.
-fn both(stage: &mut Stage) -> Conf {
+fn start_both(stage: &mut Stage) -> Conf {
     let conf = Conf::v3();
     stage.lab.mute(1, 0).expect("cut off");
     let started = stage.start(1, &conf);
     stage.start(2, &conf);
     for node in [1, 2] {
-        stage.gets(node, VIP, started, conf.down());
-        stage.pass(node, 2, conf.interval());
+        stage.wait_acquired(node, VIP, started, conf.down());
+        stage.wait_adverts(node, 2, conf.interval());
     }
     conf
 }
@@ -43,7 +43,7 @@ fn raise(stage: &Stage, node: usize, signal: i32) {
 
 fn read_json(stage: &Stage, node: usize) -> Value {
     raise(stage, node, JSON);
-    stage.file(node, "/tmp/keepalived.json", s(2.0), |text| serde_json::from_str(text).ok())
+    stage.wait_file(node, "/tmp/keepalived.json", s(2.0), |text| serde_json::from_str(text).ok())
 }
 
 /// The paths of all values in a JSON document, with the kinds of the values.
@@ -73,7 +73,7 @@ fn contains(ours: &[String], theirs: &[String], what: &str) {
 }
 
 fn json(stage: &mut Stage) {
-    both(stage);
+    start_both(stage);
     let [one, two] = [1, 2].map(|node| {
         let mut paths = Vec::new();
         shape(&read_json(stage, node), "", &mut paths);
@@ -96,10 +96,10 @@ fn compare(stage: &Stage, one: &[String], two: &[String]) {
 fn counting(stage: &mut Stage) {
     let (high, low) = (Conf::v3().priority(150), Conf::v3());
     let started = stage.start(1, &high);
-    stage.gets(1, VIP, started, high.down());
+    stage.wait_acquired(1, VIP, started, high.down());
     let listening = stage.start(2, &low);
-    stage.ready(2, listening);
-    stage.pass(1, 6, high.interval());
+    stage.wait_backup(2, listening);
+    stage.wait_adverts(1, 6, high.interval());
     let [one, two] = [1, 2].map(|node| read_json(stage, node)[0].clone());
     assert_eq!(one["data"]["iname"], "A");
     assert_eq!((&one["data"]["state"], &two["data"]["state"]), (&2.into(), &1.into()));
@@ -112,12 +112,12 @@ fn counting(stage: &mut Stage) {
     let sent =
         usize::try_from(one["stats"]["advert_sent"].as_u64().expect("a number")).expect("few");
     assert!(sent >= 5 && sent <= captured + 2, "{sent} sent, {captured} captured");
-    let heard = two["stats"]["advert_rcvd"].as_u64().expect("a number");
-    assert!(heard >= 4, "{heard} heard");
+    let received = two["stats"]["advert_rcvd"].as_u64().expect("a number");
+    assert!(received >= 4, "{received} received");
     // The receiver counts the priority 0 advert.
     stage.stop(1);
-    stage.gets(2, VIP, started, low.down());
-    std::fs::remove_file(stage.lab.node(2).outside("/tmp/keepalived.json")).expect("remove");
+    stage.wait_acquired(2, VIP, started, low.down());
+    std::fs::remove_file(stage.lab.node(2).outer_path("/tmp/keepalived.json")).expect("remove");
     let two = read_json(stage, 2)[0].clone();
     assert_eq!(two["stats"]["pri_zero_rcvd"], 1);
     assert_eq!(two["data"]["state"], 2);
@@ -132,10 +132,10 @@ fn labels(text: &str) -> Vec<String> {
 }
 
 fn stats(stage: &mut Stage) {
-    both(stage);
+    start_both(stage);
     let texts = [1, 2].map(|node| {
         raise(stage, node, Signal::SIGUSR2 as i32);
-        stage.file(node, "/tmp/keepalived.stats", s(2.0), |text| {
+        stage.wait_file(node, "/tmp/keepalived.stats", s(2.0), |text| {
             text.contains("Priority Zero").then(|| text.to_owned())
         })
     });
@@ -160,10 +160,10 @@ const LABELS: &[&str] = &[
 ];
 
 fn data(stage: &mut Stage) {
-    both(stage);
+    start_both(stage);
     for node in [1, 2] {
         raise(stage, node, Signal::SIGUSR1 as i32);
-        let text = stage.file(node, "/tmp/keepalived.data", s(2.0), |text| {
+        let text = stage.wait_file(node, "/tmp/keepalived.data", s(2.0), |text| {
             text.contains("Virtual IP").then(|| text.to_owned())
         });
         let mut lines = text.lines();
@@ -176,7 +176,7 @@ fn data(stage: &mut Stage) {
         let vip = text.lines().any(|line| line.contains(VIP));
         assert!(vip, "the address is not in keepalived.data of n{node}");
         let mode = |path| {
-            let file = std::fs::metadata(stage.lab.node(node).outside(path)).expect("a file");
+            let file = std::fs::metadata(stage.lab.node(node).outer_path(path)).expect("a file");
             file.permissions().mode()
         };
         assert_eq!(mode("/tmp/keepalived.data") & 0o077, 0, "others can read keepalived.data");
@@ -187,7 +187,7 @@ fn data(stage: &mut Stage) {
 fn pid_files(stage: &mut Stage) {
     let conf = Conf::v3();
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
+    stage.wait_acquired(1, VIP, started, conf.down());
     let number = |path: &str| stage.lab.read(1, path).trim().parse::<i32>().ok();
     let daemon = stage.lab.daemon(1);
     assert_eq!(number("/run/keepalived.pid"), Some(daemon.pid()));
@@ -200,14 +200,17 @@ fn pid_files(stage: &mut Stage) {
 fn second_daemon(stage: &mut Stage) {
     let conf = Conf::v3();
     let started = stage.start(1, &conf);
-    stage.gets(1, VIP, started, conf.down());
+    stage.wait_acquired(1, VIP, started, conf.down());
     let program = format!("/run/lab/{}", stage.first);
     // The second daemon reports that one is already running, and does not disturb it.
     let line = format!("exec -a keepalived {program} -n -l -f /run/keepalived.conf 2>&1");
-    let output =
-        stage.lab.node(1).feed(&["bash", "-c", &format!("({line}) || true")], "").expect("bash");
+    let output = stage
+        .lab
+        .node(1)
+        .run_with_input(&["bash", "-c", &format!("({line}) || true")], "")
+        .expect("bash");
     assert!(output.to_lowercase().contains("already running"), "{output}");
-    stage.pass(1, 3, conf.interval());
-    stage.holds(1, VIP, true);
+    stage.wait_adverts(1, 3, conf.interval());
+    stage.assert_holds(1, VIP, true);
     assert!(kill(Pid::from_raw(stage.lab.daemon(1).pid()), None).is_ok());
 }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use lab::capture::Seen;
+use lab::capture::CapturedFrame;
 use lab::journal::{eventually, satisfies};
 use lab::packet::{Advert, Packet};
 
@@ -35,18 +35,18 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("adverts_from_another_source", |stage| {
         adverts(stage, |n| Conf::v3().with(format!("mcast_src_ip 198.51.100.{n}0")));
     }),
-    Scenario::new("rhythm_of_adverts", rhythm),
+    Scenario::new("interval_of_adverts", advert_interval),
     Scenario::new("announcements_at_takeover", announcements),
     Scenario::new("announcements_ipv6", announcements_ipv6),
     Scenario::new("announcement_repeat_and_delay", announcement_settings),
     Scenario::new("announcements_are_refreshed", refresh),
-    Scenario::new("farewell_is_like_an_advert", farewell),
+    Scenario::new("priority_0_advert_differs_only_in_priority", priority_0),
 ];
 
 const MANY: [&str; 4] = ["198.51.100.100", "198.51.100.101", "198.51.100.110/24", "198.51.100.7"];
 
 /// Isolates the machines, starts both, and waits until both have their last virtual address.
-fn both(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
+fn start_both(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     stage.lab.mute(1, 0).expect("cut off");
     for node in [1, 2] {
         // An additional address for `mcast_src_ip`.
@@ -64,8 +64,8 @@ fn both(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
     stage.start(2, &conf(2));
     for node in [1, 2] {
         let conf = conf(node);
-        stage.gets(node, host(conf.vips.last().expect("one")), started, conf.down());
-        stage.pass(node, 2, conf.interval());
+        stage.wait_acquired(node, host(conf.vips.last().expect("one")), started, conf.down());
+        stage.wait_adverts(node, 2, conf.interval());
     }
 }
 
@@ -76,7 +76,7 @@ fn host(line: &str) -> &str {
 
 /// The fields of an advertisement that must be equal on both machines, without their own addresses.
 #[derive(Debug, PartialEq, Eq)]
-struct Image {
+struct Fingerprint {
     mac_to: [u8; 6],
     destination: String,
     own_source: bool,
@@ -89,7 +89,7 @@ struct Image {
     pdu: Vec<u8>,
 }
 
-fn image(advert: &Advert, node: usize) -> Image {
+fn fingerprint(advert: &Advert, node: usize) -> Fingerprint {
     let own: [IpAddr; 4] = [
         ip(&format!("198.51.100.{node}")),
         ip(&format!("198.51.100.{node}0")),
@@ -104,7 +104,7 @@ fn image(advert: &Advert, node: usize) -> Image {
         IpAddr::V4(from) => spi == u32::from(from),
         IpAddr::V6(_) => false,
     };
-    Image {
+    Fingerprint {
         mac_to: if multicast { advert.mac_to } else { [0; 6] },
         destination: if multicast { advert.to.to_string() } else { "a peer".into() },
         own_source: own.contains(&advert.from),
@@ -118,10 +118,10 @@ fn image(advert: &Advert, node: usize) -> Image {
 }
 
 fn adverts(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
-    both(stage, &conf);
+    start_both(stage, &conf);
     let [one, two] = [1, 2].map(|node| {
         let sent = stage.lab.adverts(node, Duration::ZERO);
-        image(&sent.last().expect("an advertisement").1, node)
+        fingerprint(&sent.last().expect("an advertisement").1, node)
     });
     assert!(one.own_source && one.checksum_ok, "{one:?}");
     assert_eq!(one, two, "what n1 and n2 send");
@@ -135,10 +135,10 @@ fn adverts(stage: &mut Stage, conf: impl Fn(usize) -> Conf) {
 }
 
 /// Twenty advertisements, each an interval after the one before.
-fn rhythm(stage: &mut Stage) {
-    both(stage, |_| Conf::v3());
+fn advert_interval(stage: &mut Stage) {
+    start_both(stage, |_| Conf::v3());
     for node in [1, 2] {
-        stage.pass(node, 20, s(0.2));
+        stage.wait_adverts(node, 20, s(0.2));
         let sent = stage.lab.adverts(node, Duration::ZERO);
         let gaps: Vec<f64> =
             sent.windows(2).map(|pair| (pair[1].0 - pair[0].0).as_secs_f64()).collect();
@@ -153,9 +153,14 @@ fn rhythm(stage: &mut Stage) {
 }
 
 /// The announcements of `node` for `address` since `since`, with their times.
-pub(crate) fn announced(stage: &Stage, node: usize, address: &str, since: Duration) -> Vec<Seen> {
+pub(crate) fn announced(
+    stage: &Stage,
+    node: usize,
+    address: &str,
+    since: Duration,
+) -> Vec<CapturedFrame> {
     let (name, address) = (stage.lab.node(node).name().to_owned(), ip(address));
-    stage.lab.frames().look(|frames| {
+    stage.lab.frames().with_entries(|frames| {
         frames
             .iter()
             .filter(|seen| seen.node == name && seen.at >= since)
@@ -178,7 +183,7 @@ fn wait_announced(stage: &Stage, node: usize, address: &str, count: usize, limit
 
 /// Five at once, five more after `garp_master_delay` of 5 s.
 fn announcements(stage: &mut Stage) {
-    both(stage, |_| Conf::v3().vips(&["198.51.100.101", VIP]));
+    start_both(stage, |_| Conf::v3().vips(&["198.51.100.101", VIP]));
     for node in [1, 2] {
         for vip in [VIP, "198.51.100.101"] {
             wait_announced(stage, node, vip, 10, s(6.0));
@@ -193,22 +198,22 @@ fn announcements(stage: &mut Stage) {
             );
         }
     }
-    stage.pass(1, 3, s(0.2));
-    let images = [1, 2].map(|node| {
+    stage.wait_adverts(1, 3, s(0.2));
+    let fingerprints = [1, 2].map(|node| {
         let all = announced(stage, node, VIP, Duration::ZERO);
         assert_eq!(all.len(), 10);
         let Packet::Arp(arp) = &all[0].packet else { panic!("ARP") };
         let own = arp.sender_mac[5] as usize == node;
         (arp.mac_to, arp.operation, own, arp.target_mac, arp.sender, arp.target)
     });
-    assert_eq!(images[0], images[1], "what n1 and n2 announce");
-    assert_eq!(images[0].0, [0xff; 6]);
-    assert_eq!(images[0].1, 1, "Keepalived announces with requests");
+    assert_eq!(fingerprints[0], fingerprints[1], "what n1 and n2 announce");
+    assert_eq!(fingerprints[0].0, [0xff; 6]);
+    assert_eq!(fingerprints[0].1, 1, "Keepalived announces with requests");
 }
 
 fn announcements_ipv6(stage: &mut Stage) {
-    both(stage, |_| Conf::v3_ipv6());
-    let images = [1, 2].map(|node| {
+    start_both(stage, |_| Conf::v3_ipv6());
+    let fingerprints = [1, 2].map(|node| {
         wait_announced(stage, node, VIP6, 5, s(1.0));
         wait_announced(stage, node, VIP6_LOCAL, 5, s(1.0));
         let all = announced(stage, node, VIP6, Duration::ZERO);
@@ -216,16 +221,16 @@ fn announcements_ipv6(stage: &mut Stage) {
         let own = na.mac.is_some_and(|mac| mac[5] as usize == node);
         (na.from, na.to, na.flags, na.target, own)
     });
-    assert_eq!(images[0], images[1], "what n1 and n2 announce");
-    assert!(images[0].4, "its own link-layer address");
-    assert_eq!(images[0].2, 0x20, "override, not solicited, not a router");
+    assert_eq!(fingerprints[0], fingerprints[1], "what n1 and n2 announce");
+    assert!(fingerprints[0].4, "its own link-layer address");
+    assert_eq!(fingerprints[0].2, 0x20, "override, not solicited, not a router");
 }
 
 fn announcement_settings(stage: &mut Stage) {
-    both(stage, |_| Conf::v3().with("garp_master_repeat 2").with("garp_master_delay 1"));
+    start_both(stage, |_| Conf::v3().with("garp_master_repeat 2").with("garp_master_delay 1"));
     for node in [1, 2] {
         wait_announced(stage, node, VIP, 4, s(1.0));
-        stage.pass(node, 4, s(0.2));
+        stage.wait_adverts(node, 4, s(0.2));
         let seen = announced(stage, node, VIP, Duration::ZERO);
         assert_eq!(seen.len(), 4, "announcements of n{node}");
         let delay = seen[2].at - seen[1].at;
@@ -244,7 +249,7 @@ fn refresh(stage: &mut Stage) {
         "garp_master_refresh 1",
         "garp_master_refresh_repeat 2",
     ];
-    both(stage, |_| lines.iter().fold(Conf::v3(), |conf, line| conf.with(*line)));
+    start_both(stage, |_| lines.iter().fold(Conf::v3(), |conf, line| conf.with(*line)));
     for node in [1, 2] {
         // One at once, one after the delay, then two each second.
         wait_announced(stage, node, VIP, 8, s(6.0));
@@ -252,17 +257,19 @@ fn refresh(stage: &mut Stage) {
 }
 
 /// The last advertisement at a stop differs only in its priority of 0.
-fn farewell(stage: &mut Stage) {
-    both(stage, |_| Conf::v3());
+fn priority_0(stage: &mut Stage) {
+    start_both(stage, |_| Conf::v3());
     for node in [1, 2] {
         let stopping = stage.stop(node);
-        let (_, last) = stage.advert(node, stopping, s(0.0), "priority 0", |it| it.priority == 0);
+        let (_, last) =
+            stage.wait_advert(node, stopping, s(0.0), "priority 0", |it| it.priority == 0);
         let before = stage.last_advert(node, stopping);
         let sent = stage.lab.adverts(node, before);
-        let (mut ordinary, mut bye) = (image(&sent[0].1, node), image(&last, node));
-        assert_eq!((ordinary.pdu[2], bye.pdu[2]), (100, 0));
-        (ordinary.pdu[2], bye.pdu[2]) = (0, 0);
-        assert_eq!(ordinary, bye);
+        let (mut ordinary, mut resigning) =
+            (fingerprint(&sent[0].1, node), fingerprint(&last, node));
+        assert_eq!((ordinary.pdu[2], resigning.pdu[2]), (100, 0));
+        (ordinary.pdu[2], resigning.pdu[2]) = (0, 0);
+        assert_eq!(ordinary, resigning);
         let after = sent.iter().filter(|(at, it)| *at > stopping && it.priority != 0).count();
         // One may have been due at the moment of the signal.
         let delayed = e2e::stalled().div_duration_f64(s(0.2)) as usize;

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lab::crafted::{self, CraftedAdvert};
 use lab::journal::{contains, eventually};
 use lab::packet::{Advert, Packet};
 use lab::subject::Subject;
-use lab::voice::{self, Call};
 use lab::{Lab, LabError, Plan};
 
 use crate::differential::conf::Conf;
@@ -47,8 +47,8 @@ impl Stage {
     }
 
     /// Whether `fast_takeover on` has an effect, which requires both programs to support it.
-    pub(crate) fn watches(&self) -> bool {
-        [&self.first, &self.second].iter().all(|it| shows(it, Difference::WatchesByBfd))
+    pub(crate) fn uses_bfd(&self) -> bool {
+        [&self.first, &self.second].iter().all(|it| shows(it, Difference::MonitorsByBfd))
     }
 
     /// Starts the machine's program and waits until it is ready. Returns the start time.
@@ -62,22 +62,22 @@ impl Stage {
     pub(crate) fn start_text(&mut self, node: usize, text: &str) -> Duration {
         let subject = self.subject(node);
         let started = self.lab.start(node, &subject, text).expect("the daemon").started();
-        self.log(node, READY, started, STARTUP);
+        self.wait_log(node, READY, started, STARTUP);
         started
     }
 
-    /// As [`took`], from the start of the machine's program until `at`. The program's startup time is tolerated.
+    /// Like [`assert_duration`], from the start of the machine's program until `at`. Allows for startup time.
     #[track_caller]
-    pub(crate) fn took_since_start(&self, node: usize, at: Duration, ideal: Duration) {
+    pub(crate) fn assert_duration_since_start(&self, node: usize, at: Duration, ideal: Duration) {
         let started = self.lab.daemon(node).started();
-        let startup = self.log(node, READY, started, STARTUP) - started;
-        took_within(at - started, ideal, SLACK + startup);
+        let startup = self.wait_log(node, READY, started, STARTUP) - started;
+        assert_duration_within(at - started, ideal, SLACK + startup);
     }
 
     /// Waits until the machine's program has entered BACKUP.
     #[track_caller]
-    pub(crate) fn ready(&self, node: usize, since: Duration) {
-        self.log(node, "Entering BACKUP STATE", since, Duration::from_secs(2));
+    pub(crate) fn wait_backup(&self, node: usize, since: Duration) {
+        self.wait_log(node, "Entering BACKUP STATE", since, Duration::from_secs(2));
     }
 
     /// Stops the machine's program gracefully. Returns the time of the signal.
@@ -92,7 +92,7 @@ impl Stage {
 
     /// Waits until the address is added to the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
-    pub(crate) fn gets(
+    pub(crate) fn wait_acquired(
         &self,
         node: usize,
         address: &str,
@@ -107,7 +107,7 @@ impl Stage {
 
     /// Waits until the address is removed from the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
-    pub(crate) fn loses(
+    pub(crate) fn wait_released(
         &self,
         node: usize,
         address: &str,
@@ -122,7 +122,7 @@ impl Stage {
 
     /// Asserts whether the machine has the address now. This queries the kernel, because the lab's journal may lag.
     #[track_caller]
-    pub(crate) fn holds(&self, node: usize, address: &str, expected: bool) {
+    pub(crate) fn assert_holds(&self, node: usize, address: &str, expected: bool) {
         let shown = self.lab.node(node).command(&format!("ip -o address show to {address}"));
         let holds = !shown.expect("ip").is_empty();
         assert_eq!(holds, expected, "whether n{node} holds {address}");
@@ -130,9 +130,9 @@ impl Stage {
 
     /// Asserts that the address was neither added to nor removed from the machine since `since`.
     #[track_caller]
-    pub(crate) fn quiet(&self, node: usize, address: &str, since: Duration) {
+    pub(crate) fn assert_unchanged(&self, node: usize, address: &str, since: Duration) {
         let (name, address) = (self.lab.node(node).name().to_owned(), ip(address));
-        let change = self.lab.changes().look(|changes| {
+        let change = self.lab.changes().with_entries(|changes| {
             changes
                 .iter()
                 .find(|it| it.node == name && it.address == address && it.at >= since)
@@ -143,7 +143,7 @@ impl Stage {
 
     /// Waits for an advertisement from the machine that `wanted` accepts, sent after `since`.
     #[track_caller]
-    pub(crate) fn advert(
+    pub(crate) fn wait_advert(
         &self,
         node: usize,
         since: Duration,
@@ -167,7 +167,7 @@ impl Stage {
     /// Waits until the machine has sent `cycles` advertisements, so that an unwanted event has time to happen. The
     /// timeout is three times their expected duration.
     #[track_caller]
-    pub(crate) fn pass(&self, node: usize, cycles: usize, interval: Duration) {
+    pub(crate) fn wait_adverts(&self, node: usize, cycles: usize, interval: Duration) {
         let since = self.lab.now();
         let name = self.lab.node(node).name();
         let limit = interval * u32::try_from(cycles).expect("few") * 3 + SLACK;
@@ -179,18 +179,18 @@ impl Stage {
                 .count();
             (count >= cycles).then_some(())
         });
-        assert!(seen.is_some(), "n{node} sent no {cycles} advertisements within {limit:?}");
+        assert!(seen.is_some(), "n{node} sent fewer than {cycles} advertisements within {limit:?}");
     }
 
     /// Waits for one advertisement from any machine.
     #[track_caller]
-    pub(crate) fn pass_any(&self, interval: Duration) {
+    pub(crate) fn wait_any_advert(&self, interval: Duration) {
         let since = self.lab.now();
         let seen = self.lab.frames().wait(interval * 3 + SLACK, |frames| {
             let mut later = frames.iter().filter(|it| it.at > since);
             later.any(|it| matches!(it.packet, Packet::Advert(_))).then_some(())
         });
-        assert!(seen.is_some(), "nobody advertised for {:?}", self.lab.now() - since);
+        assert!(seen.is_some(), "no node advertised for {:?}", self.lab.now() - since);
     }
 
     /// Pulls the cable and waits until the machine's kernel has seen it.
@@ -203,16 +203,16 @@ impl Stage {
 
     /// Sends an advertisement from the client's machine. Returns the time.
     #[track_caller]
-    pub(crate) fn calls(&self, call: &Call) -> Duration {
+    pub(crate) fn send_advert(&self, advert: &CraftedAdvert) -> Duration {
         let at = self.lab.now();
         let source = Ipv4Addr::new(198, 51, 100, 9);
-        voice::call(self.lab.client(), source, call, 1).expect("send");
+        crafted::send(self.lab.client(), source, advert, 1).expect("send");
         at
     }
 
     /// Waits for a line that contains `text` in the machine's log.
     #[track_caller]
-    pub(crate) fn log(
+    pub(crate) fn wait_log(
         &self,
         node: usize,
         text: &str,
@@ -225,7 +225,7 @@ impl Stage {
 
     /// Waits until a file of the machine has content that `wanted` accepts.
     #[track_caller]
-    pub(crate) fn file<R>(
+    pub(crate) fn wait_file<R>(
         &self,
         node: usize,
         path: &str,
@@ -241,12 +241,12 @@ impl Stage {
 
 /// Asserts that `actual` is `ideal`, or slightly less, or more by at most the slack and the machine's stalls.
 #[track_caller]
-pub(crate) fn took(actual: Duration, ideal: Duration) {
-    took_within(actual, ideal, SLACK);
+pub(crate) fn assert_duration(actual: Duration, ideal: Duration) {
+    assert_duration_within(actual, ideal, SLACK);
 }
 
 #[track_caller]
-fn took_within(actual: Duration, ideal: Duration, slack: Duration) {
+fn assert_duration_within(actual: Duration, ideal: Duration, slack: Duration) {
     assert!(actual + EARLY >= ideal, "took {actual:?}, must not be less than {ideal:?}");
     assert!(
         actual <= ideal + slack + e2e::stalled(),

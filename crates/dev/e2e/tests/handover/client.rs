@@ -99,7 +99,7 @@ pub(crate) enum Response {
     Node(usize),
     /// The connection was reset or closed, with this error.
     Closed(String),
-    Silence,
+    Timeout,
 }
 
 impl Connection {
@@ -117,7 +117,7 @@ async fn response(digit: impl Future<Output = Outcome<u8>>) -> Response {
     match timeout(TIMEOUT, digit).await {
         Ok(Ok(digit)) => Response::Node(usize::from(digit - b'0')),
         Ok(Err(error)) => Response::Closed(error.to_string()),
-        Err(_) => Response::Silence,
+        Err(_) => Response::Timeout,
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    fn strike(self, site: &Site, number: usize) -> Outcome {
+    fn inject(self, site: &Site, number: usize) -> Outcome {
         match self {
             Self::Killed => site.program(number, "keepalived")?.kill_tree(),
             Self::PowerOff => drop(site.power_off(number)?),
@@ -43,7 +43,7 @@ pub(crate) fn old_master_fails(failure: Failure) -> Outcome {
     site.hand_over(1, "", 2)?;
     site.expect_served(&mut old, 1)?;
     let mut new = site.open(Protocol::ALL, 2)?;
-    failure.strike(&site, 1)?;
+    failure.inject(&site, 1)?;
     site.expect_reset(old)?;
     site.wait_released(1)?;
     site.wait_no_forwarding(2)?;
@@ -62,7 +62,7 @@ pub(crate) fn new_master_fails(failure: Failure) -> Outcome {
     site.hand_over(1, "", 2)?;
     let new = site.open(Protocol::OVER_TCP, 2)?;
     let since = site.now();
-    failure.strike(&site, 2)?;
+    failure.inject(&site, 2)?;
     site.wait_no_forwarding(2)?;
     site.wait_master(1, since)?;
     site.expect_reset(new)?;
@@ -92,7 +92,8 @@ pub(crate) fn script_stops_the_proxy() -> Outcome {
 /// Hands over to a node that does not forward. `reason` is a part of the command's output.
 fn expect_fallback(site: &Site, reason: &str) -> Outcome {
     let old = site.open(Protocol::ALL, 1)?;
-    site.run(1, "handover WEB --dry-run")?.is(0, &["12 connections", "would reset", reason]);
+    site.run(1, "handover WEB --dry-run")?
+        .assert_exit(0, &["12 connections", "would reset", reason]);
     let output = site.hand_over(1, "", 2)?;
     site.expect_closed(old)?;
     site.wait_servers_closed()?;
@@ -111,7 +112,7 @@ pub(crate) fn keepalived_as_successor() -> Outcome {
     site.start_daemon(1, &e2e::standfast()?)?;
     site.wait_master(1, Duration::ZERO)?;
     let config = Setup { is_group: false, ..Setup::PAIR }.keepalived_conf(2);
-    site.cluster.start(2, &e2e::keepalived()?.at_home(), &config)?;
+    site.cluster.start(2, &e2e::keepalived()?.with_standard_config(), &config)?;
     site.wait_line(2, "keepalived", "(WEB6) Entering BACKUP", Duration::ZERO)?;
     expect_fallback(&site, "")
 }

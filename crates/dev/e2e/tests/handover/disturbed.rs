@@ -10,13 +10,13 @@ pub(crate) fn old_master_restarts() -> Outcome {
     let mut old = site.open(Protocol::ALL, 1)?;
     site.hand_over(1, "", 2)?;
     for (number, command) in [(1, "reload"), (2, "reload"), (1, "upgrade")] {
-        site.run(number, command)?.is(0, &[]);
+        site.run(number, command)?.assert_exit(0, &[]);
         site.expect_served(&mut old, 1)?;
     }
-    site.run(1, "status")?.is(0, &["WEB4: draining", "WEB6: draining"]);
+    site.run(1, "status")?.assert_exit(0, &["WEB4: draining", "WEB6: draining"]);
     site.expect_one_owner(2, &mut old, 1)?;
     drop(old);
-    site.run(1, "handover WEB --wait")?.is(0, &["this node is free"]);
+    site.run(1, "handover WEB --wait")?.assert_exit(0, &["this node is free"]);
     site.wait_released(1)?;
     site.wait_no_forwarding(2)
 }
@@ -27,7 +27,7 @@ pub(crate) fn new_master_restarts() -> Outcome {
     let mut old = site.open(Protocol::OVER_TCP, 1)?;
     site.hand_over(1, "", 2)?;
     site.wait_listed(2)?;
-    site.run(2, "upgrade")?.is(1, &["would reset the connections that lb1 still drains"]);
+    site.run(2, "upgrade")?.assert_exit(1, &["would reset the connections that lb1 still drains"]);
     site.expect_served(&mut old, 1)?;
     let table = || site.node(2).command("nft list tables netdev").unwrap_or_default();
     let before = table();
@@ -50,7 +50,7 @@ pub(crate) fn old_master_stalls() -> Outcome {
 
 fn expect_forwarding_again(site: &Site, mut old: Vec<Connection>) -> Outcome {
     site.until("lb2 forwards again", || {
-        let status = site.node(2).told(&["/run/lab/standfast", "status"]);
+        let status = site.node(2).output(&["/run/lab/standfast", "status"]);
         status.is_ok_and(|it| it.matches("forwarding older connections").count() == 2)
     })?;
     site.expect_served(&mut old, 1)?;
@@ -64,7 +64,7 @@ fn start_with_firewall(chains: &str) -> Outcome<Site> {
     let mut site = Site::build(Setup::PAIR)?;
     for number in [1, 2] {
         site.node(number)
-            .feed(&["nft", "-f", "-"], &format!("table inet host {{\n{chains}\n}}\n"))?;
+            .run_with_input(&["nft", "-f", "-"], &format!("table inet host {{\n{chains}\n}}\n"))?;
     }
     site.start_daemons()?;
     Ok(site)
@@ -90,7 +90,7 @@ pub(crate) fn strong_host_firewall() -> Outcome {
          meta nfproto ipv4 iif != lo fib daddr . iif type != { local, broadcast, multicast } drop\n }",
     )?;
     let reason = "firewall";
-    site.run(1, "handover WEB --dry-run")?.is(0, &["would reset", reason]);
+    site.run(1, "handover WEB --dry-run")?.assert_exit(0, &["would reset", reason]);
     let old = vec![site.client.open(Protocol::Tcp, ADDRESSES[0])?];
     let output = site.hand_over(1, "", 2)?;
     assert!(output.contains("1 connection was reset") && output.contains(reason), "{output}");
@@ -101,7 +101,8 @@ pub(crate) fn strong_host_firewall() -> Outcome {
 pub(crate) fn virtual_rules() -> Outcome {
     let instance = "virtual_rules {\n to 203.0.113.0/24 table 100 priority 100\n }";
     let site = Site::start(Setup { instance, ..Setup::PAIR })?;
-    site.run(1, "handover WEB --dry-run")?.is(0, &["responses may need the virtual_rules"]);
+    site.run(1, "handover WEB --dry-run")?
+        .assert_exit(0, &["responses may need the virtual_rules"]);
     Ok(())
 }
 
@@ -139,7 +140,7 @@ pub(crate) fn address_filter() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let rules = "table bridge cloud {\n chain filter {\n type filter hook forward priority 0\n \
                  ip saddr != 198.51.100.0/24 drop\n ip6 saddr != { 2001:db8::/64, fe80::/64 } drop\n }\n}\n";
-    site.lab().switch().feed(&["nft", "-f", "-"], rules)?;
+    site.lab().switch().run_with_input(&["nft", "-f", "-"], rules)?;
     let old = site.open(Protocol::OVER_TCP, 1)?;
     let output = site.hand_over(1, "", 2)?;
     assert!(output.contains("lb2: its frames do not"), "{output}");

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use crate::handover::client::{Connection, Protocol, Response};
 use crate::handover::site::{ADDRESSES, Setup, Site};
 
-/// Checks a drain from its start to its end: `old` continues on node `from`, new connections reach node `to`, and nothing
+/// Checks a drain from start to end: `old` continues on node `from`, new connections reach node `to`, and nothing
 /// is left when the clients are gone.
 fn expect_drain(site: &Site, mut old: Vec<Connection>, from: usize, to: usize) -> Outcome {
     let mut new = site.open(Protocol::ALL, to)?;
@@ -47,7 +47,7 @@ pub(crate) fn priority_change() -> Outcome {
     let lower = Setup::PAIR.keepalived_conf(1).replace("priority 200", "priority 100");
     let since = site.now();
     site.node(1).write("/etc/keepalived/keepalived.conf", &lower)?;
-    site.run(1, "reload")?.is(0, &[]);
+    site.run(1, "reload")?.assert_exit(0, &[]);
     site.wait_master(2, since)?;
     expect_drain(&site, old, 1, 2)
 }
@@ -111,8 +111,8 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
         let since = site.now();
         for visitor in &visitors {
             let served = visitor.wait(since, LIMIT, |node| node == master.to_string());
-            if let Some(failure) = visitor.complaint() {
-                return Err(format!("on the way to lb{master}: {failure}").into());
+            if let Some(failure) = visitor.last_error() {
+                return Err(format!("during the move to lb{master}: {failure}").into());
             }
             served.ok_or("no connection reaches the new master")?;
         }
@@ -128,7 +128,7 @@ pub(crate) fn vmac_has_its_address_first() -> Outcome {
                  type filter hook output priority 0\n ip protocol != vrrp return\n \
                  ip daddr set 198.51.100.100 fib daddr type != local counter name early\n \
                  ip daddr set 224.0.0.18 counter name sent\n }\n}\n";
-    site.node(2).feed(&["nft", "-f", "-"], rules)?;
+    site.node(2).run_with_input(&["nft", "-f", "-"], rules)?;
     site.hand_over(1, "", 2)?;
     let is_zero = |name| {
         site.node(2)

@@ -17,9 +17,9 @@ use e2e::{Outcome, Test};
 use nix::sys::signal::Signal;
 use site::Setup;
 
-type Play = fn() -> Outcome;
+type TestFn = fn() -> Outcome;
 
-const TESTS: &[(&str, Play)] = &[
+const TESTS: &[(&str, TestFn)] = &[
     ("kept::opened_during_the_switch", || kept::opened_during_the_switch(Setup::PAIR)),
     ("kept::opened_during_the_switch_with_a_vmac", || kept::opened_during_the_switch(Setup::VMAC)),
     ("kept::by_a_vmac_that_has_its_address_first", kept::vmac_has_its_address_first),
@@ -78,5 +78,5 @@ const TESTS: &[(&str, Play)] = &[
 
 pub(crate) fn main() -> ExitCode {
     // The tests mostly wait for VRRP's timers.
-    e2e::run(4, || Ok(TESTS.iter().map(|&(name, play)| Test::new(name, play)).collect()))
+    e2e::run(4, || Ok(TESTS.iter().map(|&(name, test)| Test::new(name, test)).collect()))
 }

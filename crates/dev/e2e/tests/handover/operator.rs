@@ -16,7 +16,8 @@ fn request(site: &Site, number: usize, path: &str, body: Option<&Value>) -> Outc
 }
 
 fn instance(site: &Site, number: usize) -> Outcome<Value> {
-    let status: Value = serde_json::from_str(&site.run(number, "status --json")?.is(0, &[]))?;
+    let status: Value =
+        serde_json::from_str(&site.run(number, "status --json")?.assert_exit(0, &[]))?;
     Ok(status["instances"][0].clone())
 }
 
@@ -29,9 +30,9 @@ pub(crate) fn views() -> Outcome {
         instance(&site, 1).is_ok_and(|it| it["drain"]["connections"] == 3)
     })?;
     assert_eq!(instance(&site, 2)?["forwarding"][0]["node"], "lb1");
-    site.run(1, "status")?.is(0, &["WEB4: draining: 3 connections are kept"]);
-    site.run(2, "status")?.is(0, &["WEB4: forwarding older connections to lb1"]);
-    site.run(1, "explain WEB4")?.is(0, &["draining     3 connections are kept"]);
+    site.run(1, "status")?.assert_exit(0, &["WEB4: draining: 3 connections are kept"]);
+    site.run(2, "status")?.assert_exit(0, &["WEB4: forwarding older connections to lb1"]);
+    site.run(1, "explain WEB4")?.assert_exit(0, &["draining     3 connections are kept"]);
     for (number, path, part) in [
         (1, "/metrics", "standfast_vrrp_draining{vrrp_instance=\"WEB4\"} 1\n"),
         (1, "/metrics", "standfast_vrrp_drain_connections{vrrp_instance=\"WEB4\"} 3\n"),
@@ -45,13 +46,14 @@ pub(crate) fn views() -> Outcome {
 
     // A drain is not a fault.
     for number in [1, 2] {
-        site.run(number, "status --check")?.is(0, &["OK"]);
+        site.run(number, "status --check")?.assert_exit(0, &["OK"]);
         let doctor = site.run(number, "doctor")?;
         assert!(doctor.status < 2 && !doctor.text.contains("duplicate-address"), "{}", doctor.text);
     }
     let changed = site.node(1).read("/etc/haproxy/haproxy.cfg").replace("client 5m", "client 6m");
     site.node(1).write("/tmp/new.cfg", &changed)?;
-    site.run(1, "apply /tmp/new.cfg --nodes localhost --watch 1s --yes")?.is(0, &["applied"]);
+    site.run(1, "apply /tmp/new.cfg --nodes localhost --watch 1s --yes")?
+        .assert_exit(0, &["applied"]);
     site.expect_served(&mut old, 1)?;
 
     drop(old);
@@ -64,7 +66,7 @@ pub(crate) fn views() -> Outcome {
 pub(crate) fn dry_run() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let mut old = site.open(&[Protocol::Tcp, Protocol::Tcp, Protocol::Quic], 1)?;
-    site.run(1, "handover WEB --dry-run --deadline 90s")?.is(
+    site.run(1, "handover WEB --dry-run --deadline 90s")?.assert_exit(
         0,
         &[
             "open on WEB4, WEB6: 6 connections",
@@ -82,9 +84,9 @@ pub(crate) fn dry_run() -> Outcome {
         post(json!({"deadline_ms": 86_400_001}))?["error"],
         "the deadline can be at most 24 h"
     );
-    site.run(1, "handover WEB --dry-run --deadline 0")?.is(0, &["would reset"]);
-    site.run(2, "handover WEB --dry-run")?.is(1, &["not MASTER"]);
-    site.run(1, "handover WEB --undo --wait")?.is(2, &["cannot be used with"]);
+    site.run(1, "handover WEB --dry-run --deadline 0")?.assert_exit(0, &["would reset"]);
+    site.run(2, "handover WEB --dry-run")?.assert_exit(1, &["not MASTER"]);
+    site.run(1, "handover WEB --undo --wait")?.assert_exit(2, &["cannot be used with"]);
     site.expect_served(&mut old, 1)?;
     site.open(&[Protocol::Tcp], 1).map(drop)
 }
@@ -93,20 +95,20 @@ pub(crate) fn wait() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let mut old = site.open(&[Protocol::Tcp], 1)?;
     let cancelled = site.spawn(1, "handover WEB --wait")?;
-    cancelled.prints("open connections: 2")?;
+    cancelled.wait_for_output("open connections: 2")?;
     site.hand_over(1, "--undo", 1)?;
-    cancelled.end()?.is(1, &["is MASTER on this node again"]);
+    cancelled.wait()?.assert_exit(1, &["is MASTER on this node again"]);
 
     site.wait_backup(2, 1)?;
     let command = site.spawn(1, "handover WEB --wait")?;
-    command.prints("open connections: 2")?;
+    command.wait_for_output("open connections: 2")?;
     old.pop();
-    command.prints("open connections: 1")?;
+    command.wait_for_output("open connections: 1")?;
     site.expect_served(&mut old, 1)?;
     drop(old);
-    let output = command.end()?.is(0, &["took over", "this node is free"]);
+    let output = command.wait()?.assert_exit(0, &["took over", "this node is free"]);
     assert!(!output.contains("closed") && !output.contains("reset"), "{output}");
-    site.run(1, "handover WEB --wait")?.is(0, &["this node is free"]);
+    site.run(1, "handover WEB --wait")?.assert_exit(0, &["this node is free"]);
     Ok(())
 }
 
@@ -118,8 +120,10 @@ pub(crate) fn running_drain() -> Outcome {
     site.hand_over(1, "--undo", 1)?;
     site.wait_backup(2, 1)?;
     let command = site.spawn(2, "handover WEB --wait")?;
-    command.prints("open connections: 2 (60 min left)")?;
-    site.run(2, "handover WEB --deadline 1s")?.is(0, &[]);
-    command.end()?.is(0, &["2 connections were closed: the deadline has passed", "is free"]);
+    command.wait_for_output("open connections: 2 (60 min left)")?;
+    site.run(2, "handover WEB --deadline 1s")?.assert_exit(0, &[]);
+    command
+        .wait()?
+        .assert_exit(0, &["2 connections were closed: the deadline has passed", "is free"]);
     site.expect_closed(old)
 }

@@ -35,7 +35,7 @@ pub(crate) fn from_the_old_master(setup: Setup) -> Outcome {
         expect_served(&new, 2)?;
         expect_served(&old, 1)?;
     }
-    site.run(1, "upgrade")?.is(0, &[]);
+    site.run(1, "upgrade")?.assert_exit(0, &[]);
     site.until("the drain is resumed", || {
         let routes = site.node(1).command("ip -6 route show table local");
         routes.is_ok_and(|it| it.contains(&ADDRESSES[1].to_string()))

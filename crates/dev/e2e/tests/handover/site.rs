@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use e2e::Outcome;
-use lab::capture::Seen;
+use lab::capture::CapturedFrame;
 use lab::cluster::Cluster;
 use lab::group;
 use lab::packet::Packet;
@@ -141,7 +141,11 @@ impl Site {
     }
 
     pub(crate) fn start_daemon(&mut self, number: usize, daemon: &Subject) -> Outcome {
-        self.cluster.start(number, &daemon.at_home(), &self.setup.keepalived_conf(number))?;
+        self.cluster.start(
+            number,
+            &daemon.with_standard_config(),
+            &self.setup.keepalived_conf(number),
+        )?;
         Ok(())
     }
 
@@ -153,7 +157,7 @@ impl Site {
         successor: usize,
     ) -> Outcome<String> {
         let since = self.now();
-        let output = self.run(number, &format!("handover WEB {options}"))?.is(0, &[]);
+        let output = self.run(number, &format!("handover WEB {options}"))?.assert_exit(0, &[]);
         self.wait_master(successor, since)?;
         Ok(output)
     }
@@ -169,7 +173,7 @@ impl Site {
     pub(crate) fn wait_backup(&self, number: usize, master: usize) -> Outcome {
         let priority = format!("(prio {})", 220 - 20 * master);
         Ok(self.until(&format!("lb{number} follows lb{master}"), || {
-            let status = self.node(number).told(&["/run/lab/standfast", "status"]);
+            let status = self.node(number).output(&["/run/lab/standfast", "status"]);
             let follows = |line: &&str| line.contains("BACKUP") && line.contains(&priority);
             status.is_ok_and(|text| text.lines().filter(follows).count() == ADDRESSES.len())
         })?)
@@ -177,12 +181,12 @@ impl Site {
 
     /// The machines that have sent ARP or a neighbour advertisement for `address` after `since`.
     fn claimants(&self, address: IpAddr, since: Duration) -> BTreeSet<String> {
-        let claims = |seen: &&Seen| match &seen.packet {
+        let claims = |seen: &&CapturedFrame| match &seen.packet {
             Packet::Arp(arp) => address == arp.sender,
             Packet::Neighbor(advertisement) => address == advertisement.target,
             Packet::Advert(_) | Packet::Bfd(_) => false,
         };
-        self.lab().frames().look(|frames| {
+        self.lab().frames().with_entries(|frames| {
             let recent = frames.iter().filter(|seen| seen.at >= since);
             recent.filter(claims).map(|seen| seen.node.clone()).collect()
         })
@@ -281,8 +285,10 @@ impl Site {
     /// Waits until the output of a shell command has none of `parts`.
     fn wait_without(&self, number: usize, command: &str, parts: &[&str]) -> Outcome {
         Ok(self.until(&format!("lb{number} has no {parts:?}"), || {
-            let text =
-                self.node(number).feed(&["sh", "-ec", command], "").map_err(|it| it.to_string())?;
+            let text = self
+                .node(number)
+                .run_with_input(&["sh", "-ec", command], "")
+                .map_err(|it| it.to_string())?;
             if parts.iter().any(|part| text.contains(part)) { Err(text) } else { Ok(()) }
         })?)
     }

@@ -15,18 +15,18 @@ use crate::http2::wire::{
 };
 
 pub(crate) const CASES: &[Case] = &[
-    case!(floods_harm_nobody_else).exclusive(),
-    case!(who_gives_up_what_he_has_waited_for_may_stay),
-    case!(a_stream_that_is_made_to_fail_at_once_reaches_no_server),
-    case!(who_reads_nothing_costs_little),
-    case!(rules_take_little_of_the_uploads_of_a_crowded_connection),
-    case!(abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue).standfast_only(),
-    case!(who_reads_nothing_is_sent_away),
-    case!(who_reads_nothing_gains_no_time_by_talking).standfast_only(),
-    case!(a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer).standfast_only(),
-    case!(a_client_that_has_said_goaway_gets_the_rest_of_its_answer).standfast_only(),
-    case!(streams_that_wait_for_their_turn_are_not_silent).standfast_only(),
-    case!(nor_are_those_that_the_proxy_answers_itself).standfast_only(),
+    case!(floods_do_not_affect_other_clients).exclusive(),
+    case!(resets_after_a_wait_are_not_a_flood),
+    case!(stream_reset_by_a_provoked_error_reaches_no_server),
+    case!(unread_responses_use_little_memory),
+    case!(rules_buffer_little_when_a_connection_has_many_uploads),
+    case!(abortonclose_does_not_read_a_queued_upload).standfast_only(),
+    case!(client_that_never_reads_is_disconnected),
+    case!(sending_does_not_extend_the_timeout_of_a_client_that_never_reads).standfast_only(),
+    case!(connection_is_not_idle_while_the_kernel_sends_a_response).standfast_only(),
+    case!(client_that_sent_goaway_receives_the_whole_response).standfast_only(),
+    case!(streams_waiting_for_the_connection_window_do_not_time_out).standfast_only(),
+    case!(local_responses_waiting_for_the_connection_window_do_not_time_out).standfast_only(),
 ];
 
 const CONFIG: &str = "
@@ -54,11 +54,11 @@ pub(crate) fn origin() -> u16 {
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
             thread::spawn(move || {
-                let mut room = [0; 4096];
-                while client.read(&mut room).is_ok_and(|length| length > 0) {
+                let mut buffer = [0; 4096];
+                while client.read(&mut buffer).is_ok_and(|length| length > 0) {
                     let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {LARGE}\r\n\r\n");
-                    let answer = [head.as_bytes(), &vec![b'x'; LARGE]].concat();
-                    if client.write_all(&answer).is_err() {
+                    let response = [head.as_bytes(), &vec![b'x'; LARGE]].concat();
+                    if client.write_all(&response).is_err() {
                         return;
                     }
                 }
@@ -75,22 +75,22 @@ fn get(id: u32, path: &str) -> Vec<u8> {
 }
 
 /// Measures the response time for a new client.
-fn wait_for_answer(port: u16) -> Duration {
-    let began = Instant::now();
+fn response_time(port: u16) -> Duration {
+    let started = Instant::now();
     let mut peer = Peer::client(port, &frame(SETTINGS, 0, 0, b""));
-    peer.say(get(1, "/hello"));
-    let answer = peer.until(began + Duration::from_secs(10), |frame| frame.kind == HEADERS);
-    assert!(answer.is_some(), "no answer after {:?}", began.elapsed());
-    began.elapsed()
+    peer.send(get(1, "/hello"));
+    let response = peer.until(started + Duration::from_secs(10), |frame| frame.kind == HEADERS);
+    assert!(response.is_some(), "no response after {:?}", started.elapsed());
+    started.elapsed()
 }
 
 /// Sends frames without reading until the proxy stops accepting them, for at most a second.
 fn flood(port: u16, mut part: impl FnMut(u32) -> Vec<u8>) {
     let mut peer = Peer::client(port, &frame(SETTINGS, 0, 0, b""));
     peer.stream.set_write_timeout(Some(Duration::from_millis(200))).expect("a socket");
-    let began = Instant::now();
+    let started = Instant::now();
     let mut turn = 0;
-    while began.elapsed() < Duration::from_secs(1) {
+    while started.elapsed() < Duration::from_secs(1) {
         let bytes: Vec<u8> = (0..100).flat_map(|at| part(turn * 100 + at)).collect();
         if peer.stream.write_all(&bytes).is_err() {
             break;
@@ -99,17 +99,17 @@ fn flood(port: u16, mut part: impl FnMut(u32) -> Vec<u8>) {
     }
 }
 
-fn floods_harm_nobody_else() {
+fn floods_do_not_affect_other_clients() {
     let subject = Subject::start("floods", &CONFIG.replace("SERVER", &origin().to_string()));
     let port = subject.port;
-    wait_for_answer(port);
+    response_time(port);
     let before = subject.memory();
     let post = |id| {
         let fields =
             [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];
         headers(id, END_HEADERS, &fields)
     };
-    let begin = |turn, first: Vec<u8>, part: Vec<u8>| if turn == 0 { first } else { part };
+    let first_then = |turn, first: Vec<u8>, part: Vec<u8>| if turn == 0 { first } else { part };
     type Part<'a> = Box<dyn FnMut(u32) -> Vec<u8> + Send + 'a>;
     let floods: Vec<(&str, Part<'_>)> = vec![
         (
@@ -123,13 +123,15 @@ fn floods_harm_nobody_else() {
         ("settings", Box::new(|turn| setting(4, turn % 2 * 65_535))),
         ("pings", Box::new(|_| frame(PING, 0, 0, [0; 8]))),
         ("priorities", Box::new(|turn| frame(PRIORITY, 0, turn * 2 + 1, [0; 5]))),
-        ("empty data", Box::new(|turn| begin(turn, post(1), frame(DATA, 0, 1, b"")))),
+        ("empty data", Box::new(|turn| first_then(turn, post(1), frame(DATA, 0, 1, b"")))),
         (
-            "a head without end",
-            Box::new(|turn| begin(turn, frame(HEADERS, 0, 1, b""), frame(CONTINUATION, 0, 1, b""))),
+            "an endless header block",
+            Box::new(|turn| {
+                first_then(turn, frame(HEADERS, 0, 1, b""), frame(CONTINUATION, 0, 1, b""))
+            }),
         ),
         (
-            "heads that unfold",
+            "an HPACK bomb",
             Box::new(|turn| {
                 // Add one long header to the dynamic table, then reference it many times.
                 let long = [&[0x40, 1, b'x', 127, 0x81, 0x1e][..], &[b'a'; 3968]].concat();
@@ -138,23 +140,23 @@ fn floods_harm_nobody_else() {
             }),
         ),
         (
-            "a byte of a large answer after the other",
+            "one-byte window updates",
             Box::new(|turn| {
                 let first = [setting(4, 0), get(1, "/large")].concat();
-                begin(turn, first, number(WINDOW_UPDATE, 1, 1))
+                first_then(turn, first, number(WINDOW_UPDATE, 1, 1))
             }),
         ),
     ];
     for (name, part) in floods {
-        let over = AtomicBool::new(false);
+        let is_done = AtomicBool::new(false);
         let slowest = thread::scope(|scope| {
             scope.spawn(|| {
                 flood(port, part);
-                over.store(true, Ordering::Relaxed);
+                is_done.store(true, Ordering::Relaxed);
             });
             let mut slowest = Duration::ZERO;
-            while !over.load(Ordering::Relaxed) {
-                slowest = slowest.max(wait_for_answer(port));
+            while !is_done.load(Ordering::Relaxed) {
+                slowest = slowest.max(response_time(port));
             }
             slowest
         });
@@ -162,18 +164,18 @@ fn floods_harm_nobody_else() {
         println!("{name}: others waited {slowest:?} at most, {memory} MB more");
         assert!(
             slowest < Duration::from_secs(2) + e2e::stalled(),
-            "{name}: somebody waited {slowest:?}"
+            "{name}: another client waited {slowest:?}"
         );
         assert!(memory < 64, "{name}: {memory} MB");
     }
-    let worked = subject.work();
+    let cpu_before = subject.cpu_time();
     thread::sleep(Duration::from_millis(500));
-    let idle = subject.work().saturating_sub(worked);
-    assert!(idle < Duration::from_millis(200), "{idle:?} of work for nobody");
+    let idle = subject.cpu_time().saturating_sub(cpu_before);
+    assert!(idle < Duration::from_millis(200), "{idle:?} of CPU time while idle");
 }
 
 /// gRPC calls do this when they exceed their deadlines.
-fn who_gives_up_what_he_has_waited_for_may_stay() {
+fn resets_after_a_wait_are_not_a_flood() {
     let waits = "  http-request wait-for-body time 10s if METH_POST\n  default_backend";
     let config = CONFIG.replace("SERVER", "1").replace("  default_backend", waits);
     let subject = Subject::start("deadlines", &config);
@@ -183,47 +185,47 @@ fn who_gives_up_what_he_has_waited_for_may_stay() {
     let deadline = Instant::now() + Duration::from_secs(30);
     for round in 0..15 {
         let ids = (0..90).map(|at| round * 200 + at * 2 + 1);
-        peer.say(ids.clone().flat_map(|id| headers(id, END_HEADERS, &post)).collect::<Vec<_>>());
+        peer.send(ids.clone().flat_map(|id| headers(id, END_HEADERS, &post)).collect::<Vec<_>>());
         let last = round * 200 + 199;
-        peer.say(get(last, "/hello"));
-        let answer = peer.until(deadline, |frame| frame.kind == HEADERS && frame.stream == last);
-        assert!(answer.is_some(), "round {round}");
+        peer.send(get(last, "/hello"));
+        let response = peer.until(deadline, |frame| frame.kind == HEADERS && frame.stream == last);
+        assert!(response.is_some(), "round {round}");
         thread::sleep(Duration::from_millis(60));
-        peer.say(ids.flat_map(|id| number(RST_STREAM, id, 8)).collect::<Vec<_>>());
+        peer.send(ids.flat_map(|id| number(RST_STREAM, id, 8)).collect::<Vec<_>>());
     }
 }
 
 /// CVE-2025-8671, "MadeYouReset".
-fn a_stream_that_is_made_to_fail_at_once_reaches_no_server() {
+fn stream_reset_by_a_provoked_error_reaches_no_server() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = server.local_addr().expect("its address").port();
     let subject = Subject::start("made-reset", &CONFIG.replace("SERVER", &port.to_string()));
     let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
-    peer.say([get(1, "/bad"), number(WINDOW_UPDATE, 1, 0)].concat());
+    peer.send([get(1, "/bad"), number(WINDOW_UPDATE, 1, 0)].concat());
     let deadline = Instant::now() + Duration::from_secs(10);
     peer.until(deadline, |frame| frame.kind == RST_STREAM).expect("a reset");
-    peer.say(get(3, "/good"));
+    peer.send(get(3, "/good"));
     let first = (0..2).find_map(|_| Peer::accept(&server)?.take(9, deadline));
     assert_eq!(first.as_deref(), Some(&b"GET /good"[..]));
 }
 
-fn who_reads_nothing_costs_little() {
+fn unread_responses_use_little_memory() {
     const CLIENTS: usize = 4;
     let subject = Subject::start("silent", &CONFIG.replace("SERVER", &origin().to_string()));
-    wait_for_answer(subject.port);
+    response_time(subject.port);
     let before = subject.memory();
     let mut silent = Vec::new();
     for _ in 0..CLIENTS {
         let mut peer = Peer::client(subject.port, &setting(4, 0x7fff_ffff));
-        peer.say(number(WINDOW_UPDATE, 0, 0x7000_0000));
-        peer.say((0..100).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
+        peer.send(number(WINDOW_UPDATE, 0, 0x7000_0000));
+        peer.send((0..100).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
         silent.push(peer);
     }
     // Wait until the proxy has buffered as much of the responses as it will.
     let mut last = (subject.memory(), Instant::now());
-    let began = Instant::now();
+    let started = Instant::now();
     while last.1.elapsed() < Duration::from_millis(1500)
-        && began.elapsed() < Duration::from_secs(10)
+        && started.elapsed() < Duration::from_secs(10)
     {
         let now = subject.memory();
         if now > last.0 + 1024 {
@@ -232,13 +234,13 @@ fn who_reads_nothing_costs_little() {
         thread::sleep(Duration::from_millis(20));
     }
     let each = subject.memory().saturating_sub(before) / (CLIENTS as u64 * 100);
-    println!("{each} kB for each answer that nobody reads");
+    println!("{each} kB for each unread response");
     assert!(each < 60, "{each} kB for each of them");
-    assert!(wait_for_answer(subject.port) < Duration::from_secs(2) + e2e::stalled());
+    assert!(response_time(subject.port) < Duration::from_secs(2) + e2e::stalled());
 }
 
 /// The part of a body that rules have read stays in memory while its request waits, and frees the client's window.
-fn rules_take_little_of_the_uploads_of_a_crowded_connection() {
+fn rules_buffer_little_when_a_connection_has_many_uploads() {
     let config = "
 defaults
   mode http
@@ -264,118 +266,124 @@ backend waits
         headers(id, END_HEADERS, &fields)
     };
     let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
-    peer.say((0..20).flat_map(|at| post(at * 2 + 1, "/waits")).collect::<Vec<_>>());
+    peer.send((0..20).flat_map(|at| post(at * 2 + 1, "/waits")).collect::<Vec<_>>());
     let deadline = Instant::now() + Duration::from_secs(10);
     for (id, path) in [(41, "/hurries"), (43, "/waits")] {
         let data = frame(DATA, 0, id, [b'x'; 15_000]);
-        peer.say([post(id, path), data.clone(), data].concat());
-        let answer = peer.until(deadline, |frame| frame.kind == DATA && frame.stream == id);
-        let seen = String::from_utf8(answer.expect("an answer").payload).expect("text");
+        peer.send([post(id, path), data.clone(), data].concat());
+        let response = peer.until(deadline, |frame| frame.kind == DATA && frame.stream == id);
+        let seen = String::from_utf8(response.expect("a response").payload).expect("text");
         assert!(seen.parse::<usize>().expect("a length") < 30_000, "stream {id}: {seen} bytes");
     }
 }
 
-fn abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue() {
+fn abortonclose_does_not_read_a_queued_upload() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = server.local_addr().expect("its address").port();
     let rest = format!("{port} maxconn 1\n  option abortonclose\n  timeout queue 60s");
     let subject = Subject::start("queued", &CONFIG.replace("SERVER", &rest));
     let mut first = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
-    first.say(get(1, "/first"));
+    first.send(get(1, "/first"));
     let _served = Peer::accept(&server).expect("a request");
 
     let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
     let fields =
         [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];
     let upload = [headers(1, END_HEADERS, &fields), frame(DATA, 0, 1, [b'x'; 15_000])];
-    peer.say([upload.concat(), get(3, "/hello")].concat());
+    peer.send([upload.concat(), get(3, "/hello")].concat());
     let deadline = Instant::now() + Duration::from_secs(10);
-    let heard = peer.until(deadline, |frame| frame.stream != 0).expect("an answer");
-    assert_eq!((heard.kind, heard.stream), (HEADERS, 3), "the upload got more window");
+    let received = peer.until(deadline, |frame| frame.stream != 0).expect("a response");
+    assert_eq!((received.kind, received.stream), (HEADERS, 3), "the upload got more window");
     // The proxy still notices that the client has closed.
     peer.finish();
-    assert!(peer.until(deadline, |_| false).is_none() && Instant::now() < deadline, "it waits on");
+    assert!(
+        peer.until(deadline, |_| false).is_none() && Instant::now() < deadline,
+        "the connection stays open"
+    );
 }
 
-fn who_reads_nothing_is_sent_away() {
+fn client_that_never_reads_is_disconnected() {
     let config = CONFIG.replace("client 20s", "client 300ms");
     let subject = Subject::start("stuck", &config.replace("SERVER", &origin().to_string()));
     let mut peer = Peer::client(subject.port, &setting(4, 0x7fff_ffff));
-    peer.say(number(WINDOW_UPDATE, 0, 0x7000_0000));
-    peer.say((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_millis(1800) {
-        let slowest = wait_for_answer(subject.port);
+    peer.send(number(WINDOW_UPDATE, 0, 0x7000_0000));
+    peer.send((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_millis(1800) {
+        let slowest = response_time(subject.port);
         assert!(
             slowest < Duration::from_secs(1) + e2e::stalled(),
-            "somebody else waited {slowest:?}"
+            "another client waited {slowest:?}"
         );
         thread::sleep(Duration::from_millis(10));
     }
-    let end = began + Duration::from_secs(10);
-    assert!(peer.until(end, |_| false).is_none() && Instant::now() < end, "it is still served");
+    let end = started + Duration::from_secs(10);
+    assert!(
+        peer.until(end, |_| false).is_none() && Instant::now() < end,
+        "the connection stays open"
+    );
 }
 
-fn who_reads_nothing_gains_no_time_by_talking() {
+fn sending_does_not_extend_the_timeout_of_a_client_that_never_reads() {
     let config = CONFIG.replace("client 20s", "client 300ms");
     let subject = Subject::start("talks", &config.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
-    peer.say((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
+    peer.send((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
     let is_closed = (20..220).any(|at| {
         thread::sleep(Duration::from_millis(100));
-        !peer.can_say([frame(PING, 0, 0, [0; 8]), get(at * 2 + 1, "/hello")].concat())
+        !peer.try_send([frame(PING, 0, 0, [0; 8]), get(at * 2 + 1, "/hello")].concat())
     });
     assert!(is_closed);
 }
 
-fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
+fn connection_is_not_idle_while_the_kernel_sends_a_response() {
     let config = CONFIG.replace("mode http", "mode http\n  timeout http-keep-alive 50ms");
     let subject = Subject::start("rest", &config.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
-    peer.say(get(1, "/large"));
+    peer.send(get(1, "/large"));
     // The client pauses for longer than the keep-alive timeout plus the lingering time.
     thread::sleep(Duration::from_millis(1400));
-    peer.say(number(WINDOW_UPDATE, 0, 1));
+    peer.send(number(WINDOW_UPDATE, 0, 1));
     let deadline = Instant::now() + Duration::from_secs(10);
     assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
 }
 
-fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
+fn client_that_sent_goaway_receives_the_whole_response() {
     let subject = Subject::start("leaving", &CONFIG.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
-    peer.say([get(1, "/large"), frame(GOAWAY, 0, 0, [0; 8])].concat());
+    peer.send([get(1, "/large"), frame(GOAWAY, 0, 0, [0; 8])].concat());
     // The client pauses for longer than any connection lingers.
     thread::sleep(Duration::from_millis(1400));
-    peer.say(number(WINDOW_UPDATE, 0, 1));
+    peer.send(number(WINDOW_UPDATE, 0, 1));
     let deadline = Instant::now() + Duration::from_secs(10);
     assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
 }
 
-fn streams_that_wait_for_their_turn_are_not_silent() {
-    only_the_silent_stream_ends("turns", "");
+fn streams_waiting_for_the_connection_window_do_not_time_out() {
+    assert_only_unread_stream_times_out("turns", "");
 }
 
-fn nor_are_those_that_the_proxy_answers_itself() {
+fn local_responses_waiting_for_the_connection_window_do_not_time_out() {
     let rule = format!("http-request return content-type a/b string {}", "x".repeat(12_000));
-    only_the_silent_stream_ends("own-turns", &rule);
+    assert_only_unread_stream_times_out("own-turns", &rule);
 }
 
-fn only_the_silent_stream_ends(name: &str, rule: &str) {
+fn assert_only_unread_stream_times_out(name: &str, rule: &str) {
     let config = format!("{}\n{rule}\n", CONFIG.replace("client 20s", "client 1500ms"));
     let subject = Subject::start(name, &config.replace("SERVER", &origin().to_string()));
     let mut peer = Peer::client(subject.port, &setting(4, 0));
     for id in (1..41).step_by(2) {
-        peer.say([get(id, "/large"), number(WINDOW_UPDATE, id, 1 << 30)].concat());
+        peer.send([get(id, "/large"), number(WINDOW_UPDATE, id, 1 << 30)].concat());
     }
     // A slow client: one round over all streams takes four seconds. It then opens a stream that it never reads.
     let reset = (0..50).find_map(|turn| {
         if turn == 1 {
-            peer.say(get(41, "/large"));
+            peer.send(get(41, "/large"));
         }
-        peer.say(number(WINDOW_UPDATE, 0, 100));
+        peer.send(number(WINDOW_UPDATE, 0, 100));
         peer.until(Instant::now() + Duration::from_millis(200), |frame| frame.kind == RST_STREAM)
     });
     assert_eq!(reset.map(|frame| frame.stream), Some(41));

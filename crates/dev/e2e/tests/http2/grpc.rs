@@ -12,13 +12,13 @@ use crate::http2::wire::{
 };
 
 pub(crate) const CASES: &[Case] = &[
-    case!(grpc_one_question_and_one_answer),
-    case!(grpc_messages_both_ways_at_the_same_time),
-    case!(grpc_a_status_and_nothing_else),
-    case!(grpc_a_status_before_the_end_of_the_questions),
+    case!(grpc_unary_call_is_forwarded),
+    case!(grpc_bidirectional_stream_is_forwarded),
+    case!(grpc_trailers_only_response_is_forwarded),
+    case!(grpc_status_can_precede_the_end_of_the_request),
     case!(grpc_a_status_ends_the_call_without_a_reset).standfast_only(),
-    case!(grpc_who_gives_up_is_heard),
-    case!(grpc_a_server_that_gives_up_is_heard),
+    case!(grpc_client_cancellation_reaches_the_server),
+    case!(grpc_server_failure_reaches_the_client),
 ];
 
 const CONFIG: &str = "
@@ -47,13 +47,13 @@ fn deadline() -> Instant {
 }
 
 impl Call {
-    fn begin(name: &str) -> Self {
+    fn start(name: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("its address").port();
         let subject = Subject::start(name, &CONFIG.replace("SERVER", &port.to_string()));
         let greeting = [frame(SETTINGS, 0, 0, b""), frame(SETTINGS, ACK, 0, b"")].concat();
         let mut client = Peer::client(subject.port, &greeting);
-        client.say(headers(
+        client.send(headers(
             1,
             END_HEADERS,
             &[
@@ -68,7 +68,7 @@ impl Call {
         ));
         let mut server = Peer::accept(&listener).expect("the proxy");
         assert_eq!(server.take(PREFACE.len(), deadline()).as_deref(), Some(PREFACE));
-        server.say(&greeting);
+        server.send(&greeting);
         let request = server.until(deadline(), |frame| frame.kind == HEADERS).expect("a request");
         assert_eq!(request.field("te").as_deref(), Some("trailers"));
         assert_eq!(request.field("grpc-timeout").as_deref(), Some("5S"));
@@ -83,7 +83,7 @@ impl Call {
     /// Sends the response headers and checks that they arrive.
     fn accept(&mut self) {
         let fields = [(":status", "200"), ("content-type", "application/grpc")];
-        self.server.say(headers(self.id(), END_HEADERS, &fields));
+        self.server.send(headers(self.id(), END_HEADERS, &fields));
         let head = self.client.until(deadline(), |frame| frame.kind == HEADERS).expect("a head");
         assert_eq!(head.field(":status").as_deref(), Some("200"));
         assert_eq!(head.flags & END_STREAM, 0);
@@ -91,32 +91,32 @@ impl Call {
 
     /// Sends a message from the client and checks that it arrives at once.
     #[track_caller]
-    fn asks(&mut self, message: &[u8], flags: u8) {
-        self.client.say(frame(DATA, flags, 1, message));
-        arrives(&mut self.server, message, flags);
+    fn client_sends(&mut self, message: &[u8], flags: u8) {
+        self.client.send(frame(DATA, flags, 1, message));
+        expect_message(&mut self.server, message, flags);
     }
 
     /// Sends a message from the server and checks that it arrives at once.
     #[track_caller]
-    fn answers(&mut self, message: &[u8]) {
-        self.server.say(frame(DATA, 0, self.id(), message));
-        arrives(&mut self.client, message, 0);
+    fn server_sends(&mut self, message: &[u8]) {
+        self.server.send(frame(DATA, 0, self.id(), message));
+        expect_message(&mut self.client, message, 0);
     }
 
     /// Sends the status in trailers and checks that it ends the client's stream.
     #[track_caller]
-    fn ends(&mut self, status: &str) {
-        let fields = [("grpc-status", status), ("grpc-message", "so it is")];
-        self.server.say(headers(self.id(), WHOLE, &fields));
+    fn finish(&mut self, status: &str) {
+        let fields = [("grpc-status", status), ("grpc-message", "details")];
+        self.server.send(headers(self.id(), WHOLE, &fields));
         let last = self.client.until(deadline(), |frame| frame.kind == HEADERS).expect("trailers");
         assert_eq!(last.field("grpc-status").as_deref(), Some(status));
-        assert_eq!(last.field("grpc-message").as_deref(), Some("so it is"));
+        assert_eq!(last.field("grpc-message").as_deref(), Some("details"));
         assert_eq!(last.flags & END_STREAM, END_STREAM);
     }
 }
 
 #[track_caller]
-fn arrives(peer: &mut Peer, message: &[u8], flags: u8) {
+fn expect_message(peer: &mut Peer, message: &[u8], flags: u8) {
     let (mut got, mut ended) = (Vec::new(), 0);
     while got.len() < message.len() || flags & END_STREAM != ended {
         let frame = peer.until(deadline(), |frame| frame.kind == DATA).expect("a message");
@@ -126,82 +126,82 @@ fn arrives(peer: &mut Peer, message: &[u8], flags: u8) {
     assert_eq!(got, message);
 }
 
-fn grpc_one_question_and_one_answer() {
-    let mut call = Call::begin("unary");
-    call.asks(b"\0\0\0\0\x03abc", END_STREAM);
+fn grpc_unary_call_is_forwarded() {
+    let mut call = Call::start("unary");
+    call.client_sends(b"\0\0\0\0\x03abc", END_STREAM);
     call.accept();
-    call.answers(b"\0\0\0\0\x03cba");
-    call.ends("0");
+    call.server_sends(b"\0\0\0\0\x03cba");
+    call.finish("0");
 }
 
-fn grpc_messages_both_ways_at_the_same_time() {
-    let mut call = Call::begin("streams");
+fn grpc_bidirectional_stream_is_forwarded() {
+    let mut call = Call::start("streams");
     call.accept();
     for turn in 0..20 {
-        call.asks(&[turn; 100], 0);
-        call.answers(&[turn; 2000]);
-        call.answers(&[turn; 5]);
+        call.client_sends(&[turn; 100], 0);
+        call.server_sends(&[turn; 2000]);
+        call.server_sends(&[turn; 5]);
     }
-    call.asks(b"", END_STREAM);
-    call.answers(b"the last one");
-    call.ends("0");
+    call.client_sends(b"", END_STREAM);
+    call.server_sends(b"the last one");
+    call.finish("0");
 }
 
-fn grpc_a_status_and_nothing_else() {
-    let mut call = Call::begin("trailers-only");
+fn grpc_trailers_only_response_is_forwarded() {
+    let mut call = Call::start("trailers-only");
     let fields = [(":status", "200"), ("content-type", "application/grpc"), ("grpc-status", "4")];
-    call.server.say(headers(call.id(), WHOLE, &fields));
-    call.server.say(number(RST_STREAM, call.id(), 0));
+    call.server.send(headers(call.id(), WHOLE, &fields));
+    call.server.send(number(RST_STREAM, call.id(), 0));
     let head = call.client.until(deadline(), |frame| frame.kind == HEADERS).expect("a head");
     assert_eq!(head.field("grpc-status").as_deref(), Some("4"));
     assert_eq!(head.flags & END_STREAM, END_STREAM);
 }
 
-fn grpc_a_status_before_the_end_of_the_questions() {
-    let mut call = Call::begin("early");
+fn grpc_status_can_precede_the_end_of_the_request() {
+    let mut call = Call::start("early");
     call.accept();
-    call.asks(b"more will come", 0);
-    call.ends("8");
+    call.client_sends(b"more will come", 0);
+    call.finish("8");
     // The client's stream must be ended too.
-    call.server.say(number(RST_STREAM, call.id(), 0));
+    call.server.send(number(RST_STREAM, call.id(), 0));
     let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
     assert!(matches!(reset.number(0), 0 | 8), "{reset:?}");
 }
 
 fn grpc_a_status_ends_the_call_without_a_reset() {
     // HAProxy 2.6 keeps the stream, and its slot, until a timeout.
-    let mut call = Call::begin("early-unsaid");
+    let mut call = Call::start("early-unsaid");
     call.accept();
-    call.asks(b"the rest never comes", 0);
-    call.ends("7");
+    call.client_sends(b"the rest never comes", 0);
+    call.finish("7");
     let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
     assert_eq!(reset.number(0), 0);
     call.server.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
 }
 
-fn grpc_who_gives_up_is_heard() {
-    for begun in [false, true] {
-        let mut call = Call::begin("cancel");
-        call.asks(b"a question", END_STREAM);
-        if begun {
+fn grpc_client_cancellation_reaches_the_server() {
+    for has_started in [false, true] {
+        let mut call = Call::start("cancel");
+        call.client_sends(b"a request", END_STREAM);
+        if has_started {
             call.accept();
-            call.answers(b"the first of many");
+            call.server_sends(b"the first of many");
         }
         // The server is idle when the client cancels.
-        call.client.say(number(RST_STREAM, 1, 8));
+        call.client.send(number(RST_STREAM, 1, 8));
         let reset = call.server.until(deadline(), |frame| frame.kind == RST_STREAM);
-        assert_eq!(reset.expect("a reset").number(0), 8, "begun: {begun}");
+        assert_eq!(reset.expect("a reset").number(0), 8, "started: {has_started}");
     }
 }
 
-fn grpc_a_server_that_gives_up_is_heard() {
+fn grpc_server_failure_reaches_the_client() {
     for dies in [false, true] {
-        let mut call = Call::begin("broken");
+        let mut call = Call::start("broken");
         call.accept();
-        call.answers(b"the first of many");
+        call.server_sends(b"the first of many");
         match dies {
             true => drop(call.server),
-            false => call.server.say(number(RST_STREAM, call.request.stream, 2)),
+            false => call.server.send(number(RST_STREAM, call.request.stream, 2)),
         }
         // Clients retry after INTERNAL_ERROR and after an end without a status, but not after CANCEL.
         let is_end =

@@ -3,9 +3,9 @@
 
 pub(crate) mod admission;
 pub(crate) mod flow;
-pub(crate) mod parting;
-pub(crate) mod repetition;
+pub(crate) mod goaway;
 pub(crate) mod resets;
+pub(crate) mod retries;
 pub(crate) mod tracing;
 
 use std::collections::HashSet;
@@ -30,8 +30,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::http2::judge;
-use crate::http2::strangers::{Failures, Plan, content, serve, trailers};
+use crate::http2::assert_no_failures;
+use crate::http2::interop::{Failures, Plan, content, serve, trailers};
 use crate::http2::subject::{FILES, Subject};
 use crate::http2::wire::Field;
 
@@ -53,7 +53,7 @@ backend be
 ";
 
 /// A port without a listener.
-const NOWHERE: u16 = 1;
+const CLOSED_PORT: u16 = 1;
 
 fn start(name: &str, server: u16) -> Subject {
     start_with(name, CONFIG, server)
@@ -87,9 +87,9 @@ fn start_under(name: &str, config: &str, server: u16, limits: &str) -> Subject {
 
 /// A verifier that accepts any certificate.
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyCertificate;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -127,7 +127,7 @@ impl ServerCertVerifier for Anybody {
 fn client_config() -> ClientConfig {
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let tls = tls.with_protocol_versions(&[&rustls::version::TLS13]).expect("a version");
-    let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(Anybody));
+    let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate));
     let mut tls = tls.with_no_client_auth();
     tls.alpn_protocols = vec![b"h3".to_vec()];
     ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).expect("a cipher")))
@@ -182,28 +182,28 @@ fn reason(code: VarInt) -> String {
 
 /// A step of the client.
 #[derive(Clone, Debug)]
-enum Said {
+enum Step {
     /// Sends these bytes on a new request stream, and finishes it if the flag is set.
-    Asks(Vec<u8>, bool),
+    OpenRequest(Vec<u8>, bool),
     /// Sends these bytes on a new unidirectional stream.
-    Tells(Vec<u8>),
+    OpenUni(Vec<u8>),
     /// Sends STOP_SENDING for the proxy's control stream.
-    Stops,
+    StopControl,
 }
 
 use crate::http2::case::Case;
-use Said::{Asks, Stops, Tells};
+use Step::{OpenRequest, OpenUni, StopControl};
 
 pub(crate) const CASES: &[Case] = &[
-    case!(over_quic_it_keeps_to_the_rules).standfast_only(),
-    case!(what_comes_over_quic_arrives_unchanged).standfast_only(),
-    case!(whoever_gives_up_all_he_asks_for_is_sent_away).standfast_only(),
-    case!(whoever_gives_up_what_he_has_waited_for_may_stay).standfast_only(),
-    case!(a_soft_stop_ends_connections_when_their_requests_are_answered).standfast_only(),
-    case!(options_of_tcp_do_no_harm).standfast_only(),
-    case!(an_idle_timeout_of_0_is_none).standfast_only(),
-    case!(nobody_is_refused_for_what_others_ask_in_his_name).standfast_only(),
-    case!(only_who_ends_his_handshake_counts_for_the_rates_of_sessions).standfast_only(),
+    case!(server_conforms_to_http3_and_qpack).standfast_only(),
+    case!(messages_over_quic_arrive_unchanged).standfast_only(),
+    case!(client_that_resets_every_request_is_disconnected).standfast_only(),
+    case!(resets_after_a_wait_are_not_a_flood).standfast_only(),
+    case!(soft_stop_closes_connections_after_their_responses).standfast_only(),
+    case!(tcp_bind_options_are_ignored).standfast_only(),
+    case!(idle_timeout_0_disables_the_timeout).standfast_only(),
+    case!(spoofed_initial_packets_do_not_count_against_a_client).standfast_only(),
+    case!(only_completed_handshakes_count_for_session_rates).standfast_only(),
 ];
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
@@ -233,26 +233,26 @@ const POST: [Field<'_>; 4] =
 
 /// Each row has the RFC section and name, the client's steps, and the expected result: a status or reset code for each
 /// request, then `alive` or the connection's error code.
-fn rows() -> Vec<(&'static str, Vec<Said>, &'static str)> {
-    let get = |more: &[Field<'_>]| vec![Asks(fields(&[&GET[..], more].concat()), true)];
-    let only = |all: &[Field<'_>]| vec![Asks(fields(all), true)];
+fn rows() -> Vec<(&'static str, Vec<Step>, &'static str)> {
+    let get = |more: &[Field<'_>]| vec![OpenRequest(fields(&[&GET[..], more].concat()), true)];
+    let only = |all: &[Field<'_>]| vec![OpenRequest(fields(all), true)];
     let post = |more: &[Field<'_>], rest: &[u8]| {
-        vec![Asks([&fields(&[&POST[..], more].concat())[..], rest].concat(), true)]
+        vec![OpenRequest([&fields(&[&POST[..], more].concat())[..], rest].concat(), true)]
     };
-    let ask = |bytes: Vec<u8>| vec![Asks(bytes, true)];
-    let tell = |bytes: &[u8]| vec![Tells(bytes.to_vec())];
+    let raw = |bytes: Vec<u8>| vec![OpenRequest(bytes, true)];
+    let uni = |bytes: &[u8]| vec![OpenUni(bytes.to_vec())];
     let data = frame(0, b"ab");
     let end = fields(&[("x-sum", "1")]);
     vec![
         // ---- messages
         ("4.1 a request", get(&[]), "200 alive"),
         ("4.1 data", post(&[], &data), "200 alive"),
-        ("4.1 data and trailers", post(&[], &say![data, end]), "200 alive"),
-        ("4.1 data after trailers", post(&[], &say![end, data]), "FRAME_UNEXPECTED"),
-        ("4.1 trailers twice", post(&[], &say![end, end]), "FRAME_UNEXPECTED"),
-        ("4.1 data first", ask(data.clone()), "FRAME_UNEXPECTED"),
-        ("4.1 nothing", ask(Vec::new()), "REQUEST_INCOMPLETE alive"),
-        ("4.1 no head", ask(frame(0x21, b"")), "REQUEST_INCOMPLETE alive"),
+        ("4.1 data and trailers", post(&[], &bytes![data, end]), "200 alive"),
+        ("4.1 data after trailers", post(&[], &bytes![end, data]), "FRAME_UNEXPECTED"),
+        ("4.1 trailers twice", post(&[], &bytes![end, end]), "FRAME_UNEXPECTED"),
+        ("4.1 data first", raw(data.clone()), "FRAME_UNEXPECTED"),
+        ("4.1 nothing", raw(Vec::new()), "REQUEST_INCOMPLETE alive"),
+        ("4.1 no head", raw(frame(0x21, b"")), "REQUEST_INCOMPLETE alive"),
         (
             "4.1.2 less than the length says",
             post(&[("content-length", "3")], &data),
@@ -314,38 +314,42 @@ fn rows() -> Vec<(&'static str, Vec<Said>, &'static str)> {
             "MESSAGE_ERROR alive",
         ),
         // ---- streams and frames
-        ("6.2.1 a control stream", tell(&say![[0], frame(4, b"")]), "alive"),
+        ("6.2.1 a control stream", uni(&bytes![[0], frame(4, b"")]), "alive"),
         (
-            "6.2.1 two of them",
-            vec![Tells(say![[0], frame(4, b"")]), Tells(say![[0], frame(4, b"")])],
+            "6.2.1 two control streams",
+            vec![OpenUni(bytes![[0], frame(4, b"")]), OpenUni(bytes![[0], frame(4, b"")])],
             "STREAM_CREATION_ERROR",
         ),
-        ("6.2.1 no settings", tell(&say![[0], frame(7, b"\0")]), "MISSING_SETTINGS"),
-        ("6.2.1 the other one is stopped", vec![Stops], "CLOSED_CRITICAL_STREAM"),
-        ("6.2.2 a pushed stream", tell(&[1, 0]), "STREAM_CREATION_ERROR"),
-        ("6.2.3 a stream that nobody knows", tell(&[0x21, 1, 2, 3]), "alive"),
-        ("7.1 a frame that is cut off", ask(say![fields(&POST), [0, 9, 1]]), "FRAME_ERROR"),
-        ("7.2.3 cancel_push in a request", ask(frame(3, b"\0")), "FRAME_UNEXPECTED"),
-        ("7.2.4 settings in a request", ask(frame(4, b"")), "FRAME_UNEXPECTED"),
+        ("6.2.1 no settings", uni(&bytes![[0], frame(7, b"\0")]), "MISSING_SETTINGS"),
+        (
+            "6.2.1 the server's control stream is stopped",
+            vec![StopControl],
+            "CLOSED_CRITICAL_STREAM",
+        ),
+        ("6.2.2 a pushed stream", uni(&[1, 0]), "STREAM_CREATION_ERROR"),
+        ("6.2.3 an unknown stream type", uni(&[0x21, 1, 2, 3]), "alive"),
+        ("7.1 a frame that is cut off", raw(bytes![fields(&POST), [0, 9, 1]]), "FRAME_ERROR"),
+        ("7.2.3 cancel_push in a request", raw(frame(3, b"\0")), "FRAME_UNEXPECTED"),
+        ("7.2.4 settings in a request", raw(frame(4, b"")), "FRAME_UNEXPECTED"),
         (
             "7.2.4 settings twice",
-            tell(&say![[0], frame(4, b""), frame(4, b"")]),
+            uni(&bytes![[0], frame(4, b""), frame(4, b"")]),
             "FRAME_UNEXPECTED",
         ),
-        ("7.2.4.1 settings of HTTP/2", tell(&say![[0], frame(4, &[3, 1])]), "SETTINGS_ERROR"),
-        ("7.2.5 a promise of a client", ask(frame(5, b"\0")), "FRAME_UNEXPECTED"),
-        ("7.2.8 a frame of HTTP/2", ask(frame(6, b"")), "FRAME_UNEXPECTED"),
-        ("9 a frame that nobody knows", ask(say![frame(0x21, b"x"), fields(&GET)]), "200 alive"),
+        ("7.2.4.1 settings of HTTP/2", uni(&bytes![[0], frame(4, &[3, 1])]), "SETTINGS_ERROR"),
+        ("7.2.5 a promise of a client", raw(frame(5, b"\0")), "FRAME_UNEXPECTED"),
+        ("7.2.8 a frame of HTTP/2", raw(frame(6, b"")), "FRAME_UNEXPECTED"),
+        ("9 an unknown frame type", raw(bytes![frame(0x21, b"x"), fields(&GET)]), "200 alive"),
         // ---- RFC 9204
-        ("2.2.3 fields of a table", ask(frame(1, &[2, 0, 0x80])), "DECOMPRESSION_FAILED"),
-        ("3.1 no such field", ask(frame(1, &[0, 0, 0xff, 90])), "DECOMPRESSION_FAILED"),
-        ("4.3 an entry for a table", tell(&[2, 0x41, b'a', 0]), "ENCODER_STREAM_ERROR"),
-        ("4.4 a table that nobody has", tell(&[3, 1]), "DECODER_STREAM_ERROR"),
+        ("2.2.3 fields of a table", raw(frame(1, &[2, 0, 0x80])), "DECOMPRESSION_FAILED"),
+        ("3.1 no such field", raw(frame(1, &[0, 0, 0xff, 90])), "DECOMPRESSION_FAILED"),
+        ("4.3 an entry for a table", uni(&[2, 0x41, b'a', 0]), "ENCODER_STREAM_ERROR"),
+        ("4.4 an increment without a dynamic table", uni(&[3, 1]), "DECODER_STREAM_ERROR"),
     ]
 }
 
 /// The error code with which a connection was closed.
-fn ending(error: &ConnectionError) -> String {
+fn close_code(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => reason(close.error_code),
         error => error.to_string(),
@@ -353,10 +357,10 @@ fn ending(error: &ConnectionError) -> String {
 }
 
 /// The status of a response, or the reason why there is none.
-async fn answer(mut stream: quinn::RecvStream) -> Result<String, ConnectionError> {
+async fn read_status(mut stream: quinn::RecvStream) -> Result<String, ConnectionError> {
     match stream.read_to_end(100_000).await {
         // The proxy's header block starts with the status, as a static table index or a literal.
-        Ok(answer) => Ok(match answer.get(7..) {
+        Ok(response) => Ok(match response.get(7..) {
             Some([0xd9, ..]) => "200".to_owned(),
             Some([0xff, 4, ..]) => "400".to_owned(),
             Some([0xff, 6, ..]) => "421".to_owned(),
@@ -368,28 +372,28 @@ async fn answer(mut stream: quinn::RecvStream) -> Result<String, ConnectionError
     }
 }
 
-async fn play(endpoint: &Endpoint, port: u16, said: &[Said]) -> String {
+async fn run_steps(endpoint: &Endpoint, port: u16, steps: &[Step]) -> String {
     let connection = connect(endpoint, port).await;
     let (mut words, mut kept) = (Vec::new(), Vec::new());
     // A last request shows whether the connection is still alive.
-    for said in said.iter().chain([&Asks(fields(&GET), true)]) {
-        match said {
-            Asks(bytes, ends) => {
-                let Ok((mut sending, hearing)) = connection.open_bi().await else { break };
-                let _ = sending.write_all(bytes).await;
+    for step in steps.iter().chain([&OpenRequest(fields(&GET), true)]) {
+        match step {
+            OpenRequest(bytes, ends) => {
+                let Ok((mut send_stream, recv_stream)) = connection.open_bi().await else { break };
+                let _ = send_stream.write_all(bytes).await;
                 if *ends {
-                    let _ = sending.finish();
+                    let _ = send_stream.finish();
                 }
-                kept.push(sending);
-                words.extend(answer(hearing).await);
+                kept.push(send_stream);
+                words.extend(read_status(recv_stream).await);
             }
-            Tells(bytes) => {
-                if let Ok(mut sending) = connection.open_uni().await {
-                    let _ = sending.write_all(bytes).await;
-                    kept.push(sending);
+            OpenUni(bytes) => {
+                if let Ok(mut send_stream) = connection.open_uni().await {
+                    let _ = send_stream.write_all(bytes).await;
+                    kept.push(send_stream);
                 }
             }
-            Stops => {
+            StopControl => {
                 if let Ok(mut control) = connection.accept_uni().await {
                     let _ = control.stop(VarInt::from_u32(0x100));
                     connection.closed().await;
@@ -398,79 +402,81 @@ async fn play(endpoint: &Endpoint, port: u16, said: &[Said]) -> String {
         }
     }
     match connection.close_reason() {
-        Some(error) => words.push(ending(&error)),
+        Some(error) => words.push(close_code(&error)),
         None if words.pop().as_deref() == Some("200") => words.push("alive".to_owned()),
-        None => words.push("no answer any more".to_owned()),
+        None => words.push("no further response".to_owned()),
     }
     words.join(" ")
 }
 
-fn over_quic_it_keeps_to_the_rules() {
-    let subject = start("http3-rules", NOWHERE);
+fn server_conforms_to_http3_and_qpack() {
+    let subject = start("http3-rules", CLOSED_PORT);
     let rows = rows();
     let failures = run(async {
         let (endpoint, mut failures) = (endpoint(), Vec::new());
-        for (name, said, expected) in &rows {
-            let played =
-                timeout(Duration::from_secs(10), play(&endpoint, subject.port, said)).await;
-            let story = played.unwrap_or_else(|_| "no end".to_owned());
-            if story != *expected {
-                failures.push(format!("{name}: {story}, not {expected}"));
+        for (name, steps, expected) in &rows {
+            let result =
+                timeout(Duration::from_secs(10), run_steps(&endpoint, subject.port, steps)).await;
+            let summary = result.unwrap_or_else(|_| "timeout".to_owned());
+            if summary != *expected {
+                failures.push(format!("{name}: {summary}, not {expected}"));
             }
         }
         failures
     });
-    judge(&failures, rows.len());
+    assert_no_failures(&failures, rows.len());
 }
 
 // ---- interoperability -------------------------------------------------------------------------------
 
 type Client = h3::client::SendRequest<h3_quinn::OpenStreams, Bytes>;
 
-async fn ask(mut client: Client, plan: Plan) -> Result<(), String> {
+async fn send_request(mut client: Client, plan: Plan) -> Result<(), String> {
     let request = Request::post(format!("https://a.example/{}", plan.id)).body(()).unwrap();
     let stream = client.send_request(request).await.map_err(|error| error.to_string())?;
-    let (mut sending, mut hearing) = stream.split();
+    let (mut send_stream, mut recv_stream) = stream.split();
     let send = async {
-        let (way, mut at) = (plan.up, 0);
-        while at < way.size {
-            if way.breaks.is_some_and(|most| at >= most) {
+        let (direction, mut at) = (plan.up, 0);
+        while at < direction.size {
+            if direction.reset_after.is_some_and(|most| at >= most) {
                 break;
             }
-            let next = (at + way.step).min(way.size);
+            let next = (at + direction.step).min(direction.size);
             let piece = content(plan.id, at, next);
-            sending.send_data(piece).await.map_err(|error| error.to_string())?;
+            send_stream.send_data(piece).await.map_err(|error| error.to_string())?;
             at = next;
         }
-        if way.breaks.is_some() {
-            sending.stop_stream(h3::error::Code::H3_REQUEST_CANCELLED);
+        if direction.reset_after.is_some() {
+            send_stream.stop_stream(h3::error::Code::H3_REQUEST_CANCELLED);
             return Ok(());
         }
-        if way.trailers {
-            let sent = sending.send_trailers(trailers(plan.id)).await;
+        if direction.trailers {
+            let sent = send_stream.send_trailers(trailers(plan.id)).await;
             sent.map_err(|error| error.to_string())?;
         }
-        sending.finish().await.map_err(|error| error.to_string())
+        send_stream.finish().await.map_err(|error| error.to_string())
     };
-    let hear = async {
-        let answer = hearing.recv_response().await.map_err(|error| error.to_string())?;
-        if answer.status() == 502 && plan.down.breaks.is_some() {
-            return Err("the server broke off before its head was on its way".to_owned());
+    let receive = async {
+        let response = recv_stream.recv_response().await.map_err(|error| error.to_string())?;
+        if response.status() == 502 && plan.down.reset_after.is_some() {
+            return Err("the server reset the stream before its head was forwarded".to_owned());
         }
-        if answer.status() != 200 || answer.headers()["x-id"] != plan.id.to_string() {
-            return Err(format!("WRONG head: {answer:?}"));
+        if response.status() != 200 || response.headers()["x-id"] != plan.id.to_string() {
+            return Err(format!("WRONG head: {response:?}"));
         }
         let mut at = 0;
-        while let Some(mut data) = hearing.recv_data().await.map_err(|error| error.to_string())? {
+        while let Some(mut data) =
+            recv_stream.recv_data().await.map_err(|error| error.to_string())?
+        {
             let data = data.copy_to_bytes(data.remaining());
             if data != content(plan.id, at, at + data.len()) {
                 return Err(format!("WRONG bytes after {at}"));
             }
             at += data.len();
         }
-        let end = hearing.recv_trailers().await.map_err(|error| error.to_string())?;
+        let end = recv_stream.recv_trailers().await.map_err(|error| error.to_string())?;
         let sent = plan.down.trailers.then(|| trailers(plan.id));
-        match plan.down.breaks {
+        match plan.down.reset_after {
             Some(_) => Err(format!("WRONG: ended as if it were whole, after {at} bytes")),
             None if at != plan.down.size || end != sent => {
                 Err(format!("WRONG end after {at} bytes: {end:?}, not {sent:?}"))
@@ -478,16 +484,18 @@ async fn ask(mut client: Client, plan: Plan) -> Result<(), String> {
             None => Ok(()),
         }
     };
-    let (sent, heard) = tokio::join!(send, hear);
-    let broken = plan.up.breaks.or(plan.down.breaks).is_some();
-    match sent.and(heard) {
-        Ok(()) if plan.up.breaks.is_some() => Err("WRONG: an answer to half a request".to_owned()),
+    let (sent, received) = tokio::join!(send, receive);
+    let broken = plan.up.reset_after.or(plan.down.reset_after).is_some();
+    match sent.and(received) {
+        Ok(()) if plan.up.reset_after.is_some() => {
+            Err("WRONG: a response to half a request".to_owned())
+        }
         Err(why) if !broken || why.contains("WRONG") => Err(why),
         _ => Ok(()),
     }
 }
 
-fn what_comes_over_quic_arrives_unchanged() {
+fn messages_over_quic_arrive_unchanged() {
     let failures = Failures::default();
     // This client does not support interim responses.
     let plans: Vec<_> =
@@ -495,53 +503,55 @@ fn what_comes_over_quic_arrives_unchanged() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("its address").port();
-        let subject = start("http3-strangers", port);
+        let subject = start("http3-interop", port);
         tokio::spawn(serve(listener, Arc::clone(&failures)));
-        let (endpoint, mut asking) = (endpoint(), JoinSet::new());
+        let (endpoint, mut requests) = (endpoint(), JoinSet::new());
         for plans in plans.chunks(60) {
             let connection = connect(&endpoint, subject.port).await;
-            let begun = h3::client::new(h3_quinn::Connection::new(connection)).await;
-            let (mut driver, client) = begun.expect("it speaks");
+            let handshake = h3::client::new(h3_quinn::Connection::new(connection)).await;
+            let (mut driver, client) = handshake.expect("a handshake");
             tokio::spawn(async move { poll_fn(|context| driver.poll_close(context)).await });
             for plan in plans {
                 let (client, plan, failures) = (client.clone(), *plan, Arc::clone(&failures));
-                asking.spawn(async move {
-                    let asked = timeout(Duration::from_secs(40), ask(client, plan)).await;
-                    if let Err(why) = asked.unwrap_or_else(|_| Err("no end".to_owned())) {
+                requests.spawn(async move {
+                    let result = timeout(Duration::from_secs(40), send_request(client, plan)).await;
+                    if let Err(why) = result.unwrap_or_else(|_| Err("timeout".to_owned())) {
                         failures.lock().unwrap().push(format!("{why}: {plan:?}"));
                     }
                 });
             }
         }
-        while asking.join_next().await.is_some() {}
+        while requests.join_next().await.is_some() {}
     });
     let failures = std::mem::take(&mut *failures.lock().unwrap());
-    judge(&failures, plans.len());
+    assert_no_failures(&failures, plans.len());
 }
 
 // ---- floods and shutdown ----------------------------------------------------------------------------
 
-fn whoever_gives_up_all_he_asks_for_is_sent_away() {
-    let subject = start("http3-resets", NOWHERE);
+fn client_that_resets_every_request_is_disconnected() {
+    let subject = start("http3-resets", CLOSED_PORT);
     let ended = run(async {
         let endpoint = endpoint();
         let connection = connect(&endpoint, subject.port).await;
-        let asking = async {
+        let requests = async {
             for _ in 0..5000 {
-                let Ok((mut sending, mut hearing)) = connection.open_bi().await else { break };
-                let _ = sending.write_all(&fields(&POST)).await;
-                let _ = sending.reset(VarInt::from_u32(0x10c));
-                let _ = hearing.stop(VarInt::from_u32(0x10c));
+                let Ok((mut send_stream, mut recv_stream)) = connection.open_bi().await else {
+                    break;
+                };
+                let _ = send_stream.write_all(&fields(&POST)).await;
+                let _ = send_stream.reset(VarInt::from_u32(0x10c));
+                let _ = recv_stream.stop(VarInt::from_u32(0x10c));
             }
             connection.closed().await
         };
-        timeout(Duration::from_secs(20), asking).await.map(|error| ending(&error))
+        timeout(Duration::from_secs(20), requests).await.map(|error| close_code(&error))
     });
     assert_eq!(ended.as_deref(), Ok("EXCESSIVE_LOAD"));
 }
 
-fn whoever_gives_up_what_he_has_waited_for_may_stay() {
-    let subject = start("http3-deadlines", NOWHERE);
+fn resets_after_a_wait_are_not_a_flood() {
+    let subject = start("http3-deadlines", CLOSED_PORT);
     let post = [
         (":method", "POST"),
         (":scheme", "https"),
@@ -551,29 +561,31 @@ fn whoever_gives_up_what_he_has_waited_for_may_stay() {
     let ended = run(async {
         let endpoint = endpoint();
         let connection = connect(&endpoint, subject.port).await;
-        let asking = async {
+        let requests = async {
             for _ in 0..15 {
                 let mut streams = Vec::new();
                 for _ in 0..90 {
-                    let Ok((mut sending, hearing)) = connection.open_bi().await else { return };
-                    let _ = sending.write_all(&fields(&post)).await;
-                    streams.push((sending, hearing));
+                    let Ok((mut send_stream, recv_stream)) = connection.open_bi().await else {
+                        return;
+                    };
+                    let _ = send_stream.write_all(&fields(&post)).await;
+                    streams.push((send_stream, recv_stream));
                 }
                 tokio::time::sleep(Duration::from_millis(150)).await;
-                for (mut sending, mut hearing) in streams {
-                    let _ = sending.reset(VarInt::from_u32(0x10c));
-                    let _ = hearing.stop(VarInt::from_u32(0x10c));
+                for (mut send_stream, mut recv_stream) in streams {
+                    let _ = send_stream.reset(VarInt::from_u32(0x10c));
+                    let _ = recv_stream.stop(VarInt::from_u32(0x10c));
                 }
             }
         };
-        timeout(Duration::from_secs(30), asking).await.expect("room for streams");
-        connection.close_reason().map(|error| ending(&error))
+        timeout(Duration::from_secs(30), requests).await.expect("enough stream credit");
+        connection.close_reason().map(|error| close_code(&error))
     });
     assert_eq!(ended, None);
 }
 
 /// How many datagrams of 50 new clients reach another socket that is bound to the same port.
-fn others_hear(port: u16) -> usize {
+fn count_received_by_other_socket(port: u16) -> usize {
     let address: SocketAddr = ([127, 0, 0, 1], port).into();
     let other = Socket::new(Domain::IPV4, Type::DGRAM, None).expect("a socket");
     other.set_reuse_port(true).expect("a socket");
@@ -582,100 +594,100 @@ fn others_hear(port: u16) -> usize {
     other.set_read_timeout(Some(Duration::from_millis(500))).expect("a socket");
     for _ in 0..50 {
         let client = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        client.send_to(b"hello", address).expect("somebody listens");
+        client.send_to(b"hello", address).expect("a send");
     }
     (0..50).take_while(|_| other.recv(&mut [0; 9]).is_ok()).count()
 }
 
-fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
-    let mut subject = start("http3-stop", NOWHERE);
-    let (answered, ended) = run(async {
+fn soft_stop_closes_connections_after_their_responses() {
+    let mut subject = start("http3-stop", CLOSED_PORT);
+    let (status, ended) = run(async {
         let endpoint = endpoint();
         let connection = connect(&endpoint, subject.port).await;
-        let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
-        sending.write_all(&fields(&POST)).await.expect("it reads");
+        let (mut send_stream, recv_stream) = connection.open_bi().await.expect("a stream");
+        send_stream.write_all(&fields(&POST)).await.expect("a write");
         // The server's control stream carries SETTINGS, and later GOAWAY.
         let mut control = connection.accept_uni().await.expect("a control stream");
-        let mut room = [0; 64];
-        control.read(&mut room).await.expect("settings");
-        subject.stop_softly();
-        let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
-        assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
+        let mut buffer = [0; 64];
+        control.read(&mut buffer).await.expect("settings");
+        subject.soft_stop();
+        let received = timeout(Duration::from_secs(10), control.read(&mut buffer)).await;
+        assert!(matches!(received, Ok(Ok(Some(_)))) && buffer[0] == 7, "no GOAWAY: {received:?}");
         // The shared socket closes once the connection has its own, which may be after the GOAWAY.
-        let is_closed = (0..10).any(|_| others_hear(subject.port) == 50);
-        assert!(is_closed, "datagrams for who listens now");
-        sending.write_all(&frame(0, b"ab")).await.expect("it still reads");
-        sending.finish().expect("the end");
-        let answered = answer(hearing).await;
+        let is_closed = (0..10).any(|_| count_received_by_other_socket(subject.port) == 50);
+        assert!(is_closed, "new clients do not reach the new listener");
+        send_stream.write_all(&frame(0, b"ab")).await.expect("a write");
+        send_stream.finish().expect("the end");
+        let status = read_status(recv_stream).await;
         let ended = timeout(Duration::from_secs(10), connection.closed()).await;
         // The last GOAWAY names the first stream that was not served.
-        let last = control.read(&mut room).await.ok().flatten().map(|length| &room[..length]);
+        let last = control.read(&mut buffer).await.ok().flatten().map(|length| &buffer[..length]);
         assert!(matches!(last, Some([7, .., 1, 4])), "no last GOAWAY: {last:?}");
-        (answered, ended.map(|error| ending(&error)))
+        (status, ended.map(|error| close_code(&error)))
     });
-    assert_eq!(answered.ok().as_deref(), Some("200"));
+    assert_eq!(status.ok().as_deref(), Some("200"));
     assert_eq!(ended.as_deref(), Ok("NO_ERROR"));
-    assert!(subject.ends());
+    assert!(subject.wait_exit());
 }
 
-fn options_of_tcp_do_no_harm() {
+fn tcp_bind_options_are_ignored() {
     let config = CONFIG.replace("PORT crt PEM", "PORT crt PEM tfo defer-accept mss 1400 tcp-ut 3s");
-    let subject = start_with("http3-tcp", &config, NOWHERE);
-    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
+    let subject = start_with("http3-tcp", &config, CLOSED_PORT);
+    assert_eq!(run(async { run_steps(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-fn an_idle_timeout_of_0_is_none() {
+fn idle_timeout_0_disables_the_timeout() {
     let config = format!("global\n  tune.quic.frontend.max-idle-timeout 0{CONFIG}");
-    let subject = start_with("http3-idle", &config, NOWHERE);
-    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
+    let subject = start_with("http3-idle", &config, CLOSED_PORT);
+    assert_eq!(run(async { run_steps(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-fn nobody_is_refused_for_what_others_ask_in_his_name() {
+fn spoofed_initial_packets_do_not_count_against_a_client() {
     let rules = "
   stick-table type ip size 10 expire 60s store conn_cnt
   tcp-request connection track-sc0 src
   tcp-request connection reject if { sc0_conn_cnt gt 4 }
   http-request";
     let config = CONFIG.replacen("\n  http-request", rules, 1);
-    is_served_after_forgeries(&start_with("http3-forged", &config, NOWHERE));
+    assert_served_after_spoofing(&start_with("http3-forged", &config, CLOSED_PORT));
 }
 
-fn only_who_ends_his_handshake_counts_for_the_rates_of_sessions() {
+fn only_completed_handshakes_count_for_session_rates() {
     let config = format!("global\n  stats socket 127.0.0.1:PORT{CONFIG}");
     // The runtime API gets the TCP port, so that the readiness probe does not count as a session.
     let config = config.replace("  bind 127.0.0.1:PORT ssl crt PEM alpn h2\n", "");
-    let subject = start_with("http3-rates", &config, NOWHERE);
-    is_served_after_forgeries(&subject);
-    let mut api = TcpStream::connect(("127.0.0.1", subject.port)).expect("it listens");
-    api.write_all(b"show info\n").expect("it reads");
-    let said = io::read_to_string(api).expect("an answer");
-    assert!(said.contains("MaxSessRate: 1\n") && said.contains("MaxSslRate: 1\n"), "{said}");
+    let subject = start_with("http3-rates", &config, CLOSED_PORT);
+    assert_served_after_spoofing(&subject);
+    let mut api = TcpStream::connect(("127.0.0.1", subject.port)).expect("a listening proxy");
+    api.write_all(b"show info\n").expect("a write");
+    let info = io::read_to_string(api).expect("a response");
+    assert!(info.contains("MaxSessRate: 1\n") && info.contains("MaxSslRate: 1\n"), "{info}");
 }
 
-fn is_served_after_forgeries(subject: &Subject) {
+fn assert_served_after_spoofing(subject: &Subject) {
     run(async {
         // Replay the Initial packets of clients that never receive a response.
-        let nobody = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        nobody.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket");
-        let address = nobody.local_addr().expect("its address");
+        let sink = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        sink.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket");
+        let address = sink.local_addr().expect("its address");
         let endpoint = endpoint();
         let mut known = HashSet::new();
         while known.len() < 9 {
             let _connecting = endpoint.connect(address, "www.example.test").expect("a name");
-            let nobody = nobody.try_clone().expect("a socket");
+            let sink = sink.try_clone().expect("a socket");
             #[expect(clippy::disallowed_methods, reason = "a test may panic")]
             let first = tokio::task::spawn_blocking(move || {
-                let mut room = [0; 2000];
-                let length = nobody.recv(&mut room).expect("a datagram");
-                room[..length].to_vec()
+                let mut buffer = [0; 2000];
+                let length = sink.recv(&mut buffer).expect("a datagram");
+                buffer[..length].to_vec()
             });
             let first = first.await.expect("a datagram");
             // The destination connection ID that the client has chosen.
             if known.insert(first[6..14].to_vec()) {
                 let forged = UdpSocket::bind("127.0.0.1:0").expect("a port");
-                forged.send_to(&first, ("127.0.0.1", subject.port)).expect("it listens");
+                forged.send_to(&first, ("127.0.0.1", subject.port)).expect("a listening proxy");
             }
         }
-        assert_eq!(play(&endpoint, subject.port, &[]).await, "alive");
+        assert_eq!(run_steps(&endpoint, subject.port, &[]).await, "alive");
     });
 }

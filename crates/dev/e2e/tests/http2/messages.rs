@@ -6,25 +6,25 @@ use crate::http2::requests::{GET, POST, post};
 use crate::http2::wire::{DATA, END_HEADERS, Field, HEADERS, WHOLE, block, frame, headers};
 
 pub(crate) fn rows() -> Vec<Row> {
-    let ask = |fields: &[Field<'_>]| headers(1, WHOLE, fields);
-    let with = |field| ask(&[&GET[..], &[field]].concat());
+    let request = |fields: &[Field<'_>]| headers(1, WHOLE, fields);
+    let with = |field| request(&[&GET[..], &[field]].concat());
     let without = |name| GET.into_iter().filter(|(it, _)| *it != name).collect::<Vec<_>>();
-    let other = |name, value| ask(&[&[(name, value)], &without(name)[..]].concat());
-    let long = |length: &'static str| {
+    let other = |name, value| request(&[&[(name, value)], &without(name)[..]].concat());
+    let with_length = |length: &'static str| {
         headers(1, END_HEADERS, &[&POST[..], &[("content-length", length)]].concat())
     };
-    let end = |fields: &[Field<'_>]| say![post(1), headers(1, WHOLE, fields)];
-    let packed = |bytes: &[u8]| frame(HEADERS, WHOLE, 1, say![block(&GET), bytes]);
+    let end = |fields: &[Field<'_>]| bytes![post(1), headers(1, WHOLE, fields)];
+    let packed = |bytes: &[u8]| frame(HEADERS, WHOLE, 1, bytes![block(&GET), bytes]);
     vec![
         (
             "8.1 data and trailers",
-            say![post(1), frame(DATA, 0, 1, b"x"), headers(1, WHOLE, &[("x-end", "1")])],
+            bytes![post(1), frame(DATA, 0, 1, b"x"), headers(1, WHOLE, &[("x-end", "1")])],
             "1:200 alive",
             "",
         ),
         (
             "8.1 trailers that do not end",
-            say![post(1), headers(1, END_HEADERS, &[("x-end", "1")])],
+            bytes![post(1), headers(1, END_HEADERS, &[("x-end", "1")])],
             "1:PROTOCOL_ERROR alive",
             "PROTOCOL_ERROR",
         ),
@@ -42,25 +42,25 @@ pub(crate) fn rows() -> Vec<Row> {
         ),
         (
             "8.1.1 a body that is longer than its length",
-            say![long("1"), frame(DATA, 1, 1, b"ab")],
+            bytes![with_length("1"), frame(DATA, 1, 1, b"ab")],
             "1:PROTOCOL_ERROR alive",
             "",
         ),
         (
             "8.1.1 a body that is shorter than its length",
-            say![long("3"), frame(DATA, 1, 1, b"ab")],
+            bytes![with_length("3"), frame(DATA, 1, 1, b"ab")],
             "1:PROTOCOL_ERROR alive",
             "",
         ),
         (
             "8.1.1 a body in parts that is longer than its length",
-            say![long("1"), frame(DATA, 0, 1, b"a"), frame(DATA, 1, 1, b"b")],
+            bytes![with_length("1"), frame(DATA, 0, 1, b"a"), frame(DATA, 1, 1, b"b")],
             "1:PROTOCOL_ERROR alive",
             "",
         ),
         (
             "8.1.1 trailers before all of the body",
-            say![long("3"), headers(1, WHOLE, &[("x", "a")])],
+            bytes![with_length("3"), headers(1, WHOLE, &[("x", "a")])],
             "1:PROTOCOL_ERROR alive",
             "1:200 alive",
         ),
@@ -70,16 +70,16 @@ pub(crate) fn rows() -> Vec<Row> {
             "1:PROTOCOL_ERROR alive",
             "1:200 alive",
         ),
-        ("8.1.1 a length of nothing", with(("content-length", "0")), "1:200 alive", ""),
+        ("8.1.1 a length of zero", with(("content-length", "0")), "1:200 alive", ""),
         (
-            "8.1.1 a length that is no number",
+            "8.1.1 a length that is not a number",
             with(("content-length", "x")),
             "1:PROTOCOL_ERROR alive",
             "",
         ),
         (
             "8.1.1 two lengths that differ",
-            say![
+            bytes![
                 headers(
                     1,
                     END_HEADERS,
@@ -91,7 +91,7 @@ pub(crate) fn rows() -> Vec<Row> {
             "PROTOCOL_ERROR",
         ),
         (
-            "8.1 an answer before the end of the request",
+            "8.1 a response before the end of the request",
             headers(1, END_HEADERS, &[(":method", "POST"), (":scheme", "http"), (":path", "/")]),
             "1:200+NO_ERROR alive",
             "1:200+CANCEL alive",
@@ -136,22 +136,22 @@ pub(crate) fn rows() -> Vec<Row> {
         ("8.2.2 te", with(("te", "trailers")), "1:200 alive", ""),
         // ---- 8.3: pseudo-headers
         (
-            "8.3 one behind other fields",
-            ask(&[&[("x", "a")], &GET[..]].concat()),
+            "8.3 a pseudo-header after other fields",
+            request(&[&[("x", "a")], &GET[..]].concat()),
             "1:PROTOCOL_ERROR alive",
             "",
         ),
-        ("8.3 one that nobody knows", with((":x", "a")), "1:PROTOCOL_ERROR alive", ""),
+        ("8.3 an unknown pseudo-header", with((":x", "a")), "1:PROTOCOL_ERROR alive", ""),
         (
-            "8.3 one of a response",
-            ask(&[&GET[..], &[(":status", "200")]].concat()),
+            "8.3 a response pseudo-header",
+            request(&[&GET[..], &[(":status", "200")]].concat()),
             "1:PROTOCOL_ERROR alive",
             "",
         ),
-        ("8.3.1 no method", ask(&without(":method")), "1:PROTOCOL_ERROR alive", ""),
-        ("8.3.1 no scheme", ask(&without(":scheme")), "1:PROTOCOL_ERROR alive", ""),
-        ("8.3.1 no path", ask(&without(":path")), "1:PROTOCOL_ERROR alive", ""),
-        ("8.3.1 no authority", ask(&without(":authority")), "1:200 alive", ""),
+        ("8.3.1 no method", request(&without(":method")), "1:PROTOCOL_ERROR alive", ""),
+        ("8.3.1 no scheme", request(&without(":scheme")), "1:PROTOCOL_ERROR alive", ""),
+        ("8.3.1 no path", request(&without(":path")), "1:PROTOCOL_ERROR alive", ""),
+        ("8.3.1 no authority", request(&without(":authority")), "1:200 alive", ""),
         ("8.3.1 two methods", with((":method", "GET")), "1:PROTOCOL_ERROR alive", ""),
         ("8.3.1 two schemes", with((":scheme", "http")), "1:PROTOCOL_ERROR alive", ""),
         ("8.3.1 two paths", with((":path", "/")), "1:PROTOCOL_ERROR alive", ""),
@@ -179,33 +179,33 @@ pub(crate) fn rows() -> Vec<Row> {
             "",
         ),
         (
-            "8.5 CONNECT to nowhere",
+            "8.5 CONNECT without an authority",
             headers(1, END_HEADERS, &[(":method", "CONNECT")]),
             "1:PROTOCOL_ERROR alive",
             "",
         ),
         (
             "8441-4 a protocol without CONNECT",
-            ask(&[&[(":protocol", "websocket")], &GET[..]].concat()),
+            request(&[&[(":protocol", "websocket")], &GET[..]].concat()),
             "1:PROTOCOL_ERROR alive",
             "1:200 alive",
         ),
         // ---- RFC 7541
-        ("7541-2.3.3 a field beyond the table", packed(b"\xbe"), "COMPRESSION_ERROR", ""),
+        ("7541-2.3.3 an index beyond the table", packed(b"\xbe"), "COMPRESSION_ERROR", ""),
         ("7541-4.2 a table that changes within a block", packed(b"\x21"), "COMPRESSION_ERROR", ""),
         (
-            "7541-4.2 a table of nothing",
-            frame(HEADERS, WHOLE, 1, say![b"\x20", block(&GET)]),
+            "7541-4.2 a table size of zero",
+            frame(HEADERS, WHOLE, 1, bytes![b"\x20", block(&GET)]),
             "1:200 alive",
             "",
         ),
         (
-            "7541-5.1 a number that does not end",
+            "7541-5.1 a truncated integer",
             packed(b"\xff\x80\x80\x80\x80\x80\x80"),
             "COMPRESSION_ERROR",
             "",
         ),
-        ("7541-5.2 a text that does not end", packed(b"\0\x01x\x7e1"), "COMPRESSION_ERROR", ""),
+        ("7541-5.2 a truncated string", packed(b"\0\x01x\x7e1"), "COMPRESSION_ERROR", ""),
         (
             "7541-5.2 Huffman: padding of more than 7 bits",
             packed(b"\0\x85\xf2\xb2\x4a\x84\xff\x84\x49\x50\x9f\xff"),
@@ -213,33 +213,31 @@ pub(crate) fn rows() -> Vec<Row> {
             "",
         ),
         (
-            "7541-5.2 Huffman: padding that is no end",
+            "7541-5.2 Huffman: padding that is not EOS",
             packed(b"\0\x85\xf2\xb2\x4a\x84\xff\x83\x49\x50\x90"),
             "COMPRESSION_ERROR",
             "",
         ),
         (
-            "7541-5.2 Huffman: an end within the text",
+            "7541-5.2 Huffman: EOS within the string",
             packed(b"\0\x85\xf2\xb2\x4a\x84\xff\x88\x49\x51\xff\xff\xff\xfa\x7f\xff"),
             "COMPRESSION_ERROR",
             "",
         ),
-        ("7541-6.1 field number 0", packed(b"\x80"), "COMPRESSION_ERROR", ""),
+        ("7541-6.1 index 0", packed(b"\x80"), "COMPRESSION_ERROR", ""),
         (
-            "7541-6.2.1 a field that is remembered",
-            say![packed(b"\x40\x01x\x01a"), frame(HEADERS, WHOLE, 3, say![block(&GET), b"\xbe"])],
+            "7541-6.2.1 a literal with incremental indexing",
+            bytes![
+                packed(b"\x40\x01x\x01a"),
+                frame(HEADERS, WHOLE, 3, bytes![block(&GET), b"\xbe"])
+            ],
             "1:200 3:200 alive",
             "",
         ),
-        (
-            "7541-6.2.3 a field that is never remembered",
-            packed(b"\x10\x01x\x01a"),
-            "1:200 alive",
-            "",
-        ),
+        ("7541-6.2.3 a never-indexed literal", packed(b"\x10\x01x\x01a"), "1:200 alive", ""),
         (
             "7541-6.3 a table that is larger than allowed",
-            frame(HEADERS, WHOLE, 1, say![b"\x3f\xe1\xff\x03", block(&GET)]),
+            frame(HEADERS, WHOLE, 1, bytes![b"\x3f\xe1\xff\x03", block(&GET)]),
             "COMPRESSION_ERROR",
             "",
         ),

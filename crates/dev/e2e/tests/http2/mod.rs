@@ -7,28 +7,28 @@
 //! ```
 
 /// Concatenates byte strings.
-macro_rules! say {
+macro_rules! bytes {
     ($($part:expr),* $(,)?) => { [$(&$part[..]),*].concat() };
 }
 
 /// A [`Case`] that is named after its function.
 macro_rules! case {
-    ($play:ident) => {
-        Case::new(concat!(module_path!(), "::", stringify!($play)), $play)
+    ($test:ident) => {
+        Case::new(concat!(module_path!(), "::", stringify!($test)), $test)
     };
 }
 
-mod answers;
 mod case;
 mod floods;
 mod grpc;
 mod http3;
+mod interop;
 mod messages;
 mod requests;
+mod responses;
 mod reuse;
-mod story;
-mod strangers;
 mod subject;
+mod transcript;
 mod wire;
 
 use std::io::{Read as _, Write as _};
@@ -38,20 +38,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use self::case::Case;
-use self::story::Story;
-use self::subject::{Subject, is_other};
+use self::subject::{Subject, is_haproxy};
+use self::transcript::Transcript;
 use self::wire::{
-    ACK, END_HEADERS, GOAWAY, HEADERS, Heard, PING, PREFACE, Peer, SETTINGS, WHOLE, frame, headers,
+    ACK, END_HEADERS, GOAWAY, HEADERS, PING, PREFACE, Peer, Received, SETTINGS, WHOLE, frame,
+    headers,
 };
 
 const CASES: &[Case] = &[
-    case!(as_a_server_it_keeps_to_the_rules),
-    case!(who_says_nothing_more_still_gets_its_answer),
-    case!(who_waits_may_say_that_it_is_still_there),
-    case!(as_a_client_it_keeps_to_the_rules),
+    case!(server_side_conforms_to_http2),
+    case!(half_closed_client_receives_its_response),
+    case!(pings_keep_an_idle_connection_open),
+    case!(client_side_conforms_to_http2),
 ];
 
-/// A case: its RFC section and name, the input, the expected result (see [`story`]), and HAProxy's result if it
+/// A case: its RFC section and name, the input, the expected result (see [`transcript`]), and HAProxy's result if it
 /// differs.
 pub(crate) type Row = (&'static str, Vec<u8>, &'static str, &'static str);
 
@@ -59,19 +60,19 @@ pub(crate) type Row = (&'static str, Vec<u8>, &'static str, &'static str);
 pub(crate) const PAUSE: &[u8] = b"\0\0\x05\xee\0\0\0\0\0pause";
 
 /// HAProxy crashes on this case.
-pub(crate) const DIES: &str = "dies";
+pub(crate) const CRASHES: &str = "dies";
 
 pub(crate) fn main() -> ExitCode {
     let modules = [
         CASES,
         floods::CASES,
-        strangers::CASES,
+        interop::CASES,
         http3::CASES,
         http3::flow::CASES,
-        http3::parting::CASES,
+        http3::goaway::CASES,
         http3::admission::CASES,
         http3::resets::CASES,
-        http3::repetition::CASES,
+        http3::retries::CASES,
         http3::tracing::CASES,
         reuse::CASES,
         grpc::CASES,
@@ -94,11 +95,11 @@ fn parts(input: &[u8]) -> Vec<&[u8]> {
 
 /// The expected result for the program under test.
 fn expected(row: &Row) -> &'static str {
-    if is_other() && !row.3.is_empty() { row.3 } else { row.2 }
+    if is_haproxy() && !row.3.is_empty() { row.3 } else { row.2 }
 }
 
 #[track_caller]
-fn judge(failures: &[String], count: usize) {
+fn assert_no_failures(failures: &[String], count: usize) {
     assert!(failures.is_empty(), "{} of {count}:\n{}", failures.len(), failures.join("\n"));
 }
 
@@ -115,24 +116,24 @@ frontend fe
   http-request return status 200 content-type text/plain string \"hello\"
 ";
 
-fn as_a_server_it_keeps_to_the_rules() {
+fn server_side_conforms_to_http2() {
     let subject = Subject::start("server", SERVER);
     let rows: Vec<_> = requests::rows().into_iter().chain(messages::rows()).collect();
     let mut failures = Vec::new();
     for row in &rows {
         let greeting = [frame(SETTINGS, 0, 0, b""), frame(SETTINGS, ACK, 0, b"")].concat();
         let mut peer = Peer::client(subject.port, &greeting);
-        let story = Story::play(&mut peer, &parts(&row.1), &[expected(row)]).tell();
-        if story != expected(row) {
-            failures.push(format!("{}: {story}, not {}", row.0, expected(row)));
+        let summary = Transcript::run(&mut peer, &parts(&row.1), &[expected(row)]).summary();
+        if summary != expected(row) {
+            failures.push(format!("{}: {summary}, not {}", row.0, expected(row)));
         }
     }
-    judge(&failures, rows.len());
+    assert_no_failures(&failures, rows.len());
 }
 
-fn who_says_nothing_more_still_gets_its_answer() {
+fn half_closed_client_receives_its_response() {
     let subject = Subject::start("finished", SERVER);
-    let ask = |path: &str, flags: u8| {
+    let post = |path: &str, flags: u8| {
         let fields = [
             (":method", "POST"),
             (":scheme", "http"),
@@ -140,39 +141,43 @@ fn who_says_nothing_more_still_gets_its_answer() {
             (":authority", "a.example"),
         ];
         let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
-        peer.say(headers(1, flags, &fields));
+        peer.send(headers(1, flags, &fields));
         peer.finish();
         let deadline = Instant::now() + Duration::from_secs(5);
-        let head = peer.until(deadline, |frame| frame.kind == HEADERS).expect("an answer");
+        let head = peer.until(deadline, |frame| frame.kind == HEADERS).expect("a response");
         // The connection closes once no request is pending.
-        while let Heard::Frame(_) = peer.hear(deadline) {}
+        while let Received::Frame(_) = peer.receive(deadline) {}
         assert!(Instant::now() < deadline);
         head.field(":status")
     };
-    assert_eq!(ask("/", WHOLE).as_deref(), Some("200"));
-    assert_eq!(ask("/body", END_HEADERS).as_deref(), Some("200"), "what came is all there is");
+    assert_eq!(post("/", WHOLE).as_deref(), Some("200"));
+    assert_eq!(
+        post("/body", END_HEADERS).as_deref(),
+        Some("200"),
+        "the partial body counts as complete"
+    );
 }
 
-fn who_waits_may_say_that_it_is_still_there() {
+fn pings_keep_an_idle_connection_open() {
     let config =
         |more: &str| SERVER.replace("timeout client 10s", &format!("timeout client 1s{more}"));
     // Whether a client that sends only PINGs stays connected for 2 s.
     let stays = |name: &str, more: &str| {
         let subject = Subject::start(name, &config(more));
         let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(2) {
-            peer.say(frame(PING, 0, 0, [0; 8]));
-            let heard = peer
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(2) {
+            peer.send(frame(PING, 0, 0, [0; 8]));
+            let received = peer
                 .until(Instant::now() + Duration::from_millis(200), |frame| frame.kind == GOAWAY);
-            if heard.is_some() {
+            if received.is_some() {
                 return false;
             }
         }
         true
     };
     assert!(stays("pings", ""));
-    assert!(!stays("requests", "\n  timeout http-request 1s"), "it has to ask in time");
+    assert!(!stays("requests", "\n  timeout http-request 1s"), "a request must arrive in time");
 }
 
 const CLIENT: &str = "
@@ -190,17 +195,17 @@ listen fe
 
 /// Summarises what an HTTP/1 client receives: all statuses, and the body with its trailers. `…` follows an incomplete
 /// body.
-fn ask(port: u16) -> String {
+fn fetch(port: u16) -> String {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
-        return "nobody".to_owned();
+        return "refused".to_owned();
     };
     let request = b"GET / HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n";
-    stream.write_all(request).expect("it reads");
+    stream.write_all(request).expect("a write");
     stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket");
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    let answer = String::from_utf8_lossy(&answer);
-    let (mut words, mut rest) = (Vec::new(), &*answer);
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8_lossy(&response);
+    let (mut words, mut rest) = (Vec::new(), &*response);
     while let Some((head, after)) = rest.split_once("\r\n\r\n") {
         let status = head.split(' ').nth(1).unwrap_or_default();
         words.push(status.to_owned());
@@ -230,38 +235,42 @@ fn ask(port: u16) -> String {
     words.join(" ")
 }
 
-fn as_a_client_it_keeps_to_the_rules() {
+fn client_side_conforms_to_http2() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
     let subject = Subject::start("client", &CLIENT.replace("SERVER", &port.to_string()));
-    let rows = answers::rows();
+    let rows = responses::rows();
     let mut failures = Vec::new();
     for row in &rows {
-        if expected(row) == DIES {
+        if expected(row) == CRASHES {
             continue;
         }
         let (server, client) = expected(row).split_once(" | ").expect("both sides");
         let port = subject.port;
-        let asking = thread::spawn(move || ask(port));
+        let requests = thread::spawn(move || fetch(port));
         let Some(mut peer) = Peer::accept(&listener) else {
-            failures.push(format!("{}: nobody came: {}", row.0, asking.join().expect("an answer")));
+            failures.push(format!(
+                "{}: the proxy did not connect: {}",
+                row.0,
+                requests.join().expect("a response")
+            ));
             break;
         };
         let deadline = Instant::now() + Duration::from_secs(5);
         assert_eq!(peer.take(PREFACE.len(), deadline).as_deref(), Some(PREFACE));
-        peer.say(frame(SETTINGS, 0, 0, b""));
-        peer.say(frame(SETTINGS, ACK, 0, b""));
+        peer.send(frame(SETTINGS, 0, 0, b""));
+        peer.send(frame(SETTINGS, ACK, 0, b""));
         peer.until(deadline, |frame| frame.kind == HEADERS).expect("a request");
         // The RFC does not specify whether an idle connection stays open.
-        let over = [format!("{server} alive"), format!("{server} closed"), server.to_owned()];
-        let over = over.each_ref().map(|words| words.trim_start());
-        let story = Story::play(&mut peer, &parts(&row.1), &over).tell();
-        let story = story.trim_end_matches("alive").trim_end_matches("closed").trim_end();
+        let accepted = [format!("{server} alive"), format!("{server} closed"), server.to_owned()];
+        let accepted = accepted.each_ref().map(|words| words.trim_start());
+        let summary = Transcript::run(&mut peer, &parts(&row.1), &accepted).summary();
+        let summary = summary.trim_end_matches("alive").trim_end_matches("closed").trim_end();
         drop(peer);
-        let got = asking.join().expect("an answer");
-        if (story, &*got) != (server, client) {
-            failures.push(format!("{}: {story} | {got}, not {}", row.0, expected(row)));
+        let got = requests.join().expect("a response");
+        if (summary, &*got) != (server, client) {
+            failures.push(format!("{}: {summary} | {got}, not {}", row.0, expected(row)));
         }
     }
-    judge(&failures, rows.len());
+    assert_no_failures(&failures, rows.len());
 }

@@ -11,10 +11,10 @@ use crate::http2::subject::Subject;
 use crate::http2::wire::{GOAWAY, HEADERS, PREFACE, Peer, SETTINGS, WHOLE, frame, headers};
 
 pub(crate) const CASES: &[Case] = &[
-    case!(connections_to_servers_are_shared_as_the_configuration_says),
-    case!(connections_that_nobody_can_use_end).standfast_only(),
-    case!(a_dead_connection_is_noticed_also_if_no_request_waits_long).standfast_only(),
-    case!(a_dead_connection_of_fastcgi_is_noticed_too).standfast_only(),
+    case!(server_connections_are_shared_according_to_http_reuse),
+    case!(unusable_connections_are_closed).standfast_only(),
+    case!(dead_connection_is_detected_despite_short_timeouts).standfast_only(),
+    case!(dead_fastcgi_connection_is_detected).standfast_only(),
 ];
 
 /// A server that responds with the source port of the connection.
@@ -44,26 +44,26 @@ listen fe
 ";
 
 /// Sends one request and returns the response body.
-fn ask(client: &mut TcpStream, path: &str) -> String {
+fn send_request(client: &mut TcpStream, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nHost: a.example\r\n\r\n");
-    client.write_all(request.as_bytes()).expect("the proxy reads");
+    client.write_all(request.as_bytes()).expect("a write");
     client.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket");
-    let (mut answer, mut room) = (String::new(), [0; 4096]);
+    let (mut response, mut buffer) = (String::new(), [0; 4096]);
     loop {
-        let length = client.read(&mut room).expect("an answer");
-        answer.push_str(std::str::from_utf8(&room[..length]).expect("text"));
-        if let Some((head, body)) = answer.split_once("\r\n\r\n") {
+        let length = client.read(&mut buffer).expect("a response");
+        response.push_str(std::str::from_utf8(&buffer[..length]).expect("text"));
+        if let Some((head, body)) = response.split_once("\r\n\r\n") {
             let head = head.to_lowercase();
             let size = head.split("content-length: ").nth(1).and_then(|it| it.lines().next());
             if size.and_then(|it| it.parse().ok()) == Some(body.len()) {
                 return body.to_owned();
             }
         }
-        assert!(length > 0, "half an answer: {answer}");
+        assert!(length > 0, "incomplete response: {response}");
     }
 }
 
-fn connections_to_servers_are_shared_as_the_configuration_says() {
+fn server_connections_are_shared_according_to_http_reuse() {
     let server = Subject::start("reuse-server", SERVER);
     // `clients` has one letter per request. `connections` has the server connection that must carry each.
     for (mode, extra, clients, connections) in [
@@ -83,77 +83,78 @@ fn connections_to_servers_are_shared_as_the_configuration_says() {
         let proxy = Subject::start("reuse", &config);
         let (mut open, mut known, mut got) = (HashMap::new(), Vec::new(), String::new());
         for letter in clients.chars() {
-            let connect = || TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
+            let connect =
+                || TcpStream::connect(("127.0.0.1", proxy.port)).expect("a listening proxy");
             let client = open.entry(letter.to_ascii_uppercase()).or_insert_with(connect);
-            let port = ask(client, if letter.is_lowercase() { "/ntlm" } else { "/" });
-            let place = known.iter().position(|it| *it == port).unwrap_or_else(|| {
+            let port = send_request(client, if letter.is_lowercase() { "/ntlm" } else { "/" });
+            let index = known.iter().position(|it| *it == port).unwrap_or_else(|| {
                 known.push(port);
                 known.len() - 1
             });
-            got += &(place + 1).to_string();
+            got += &(index + 1).to_string();
             // A connection becomes idle a moment after its response. The proxy has one thread, so another response
             // shows that it has run since then.
             std::thread::sleep(Duration::from_millis(20));
-            ask(&mut connect(), "/barrier");
+            send_request(&mut connect(), "/barrier");
         }
         assert_eq!(got, connections, "{mode} {extra}: {clients}");
     }
 }
 
 /// Accepts a connection and waits for its first request. Responds to it if `responds` is set.
-fn serve(listener: &TcpListener, answers: bool) -> Peer {
+fn serve(listener: &TcpListener, responds: bool) -> Peer {
     let deadline = Instant::now() + Duration::from_secs(5);
-    let mut server = Peer::accept(listener).expect("somebody connects");
+    let mut server = Peer::accept(listener).expect("a connection from the proxy");
     server.take(PREFACE.len(), deadline).expect("a preface");
-    server.say(frame(SETTINGS, 0, 0, b""));
-    let asked = server.until(deadline, |frame| frame.kind == HEADERS).expect("a request");
-    if answers {
-        server.say(headers(asked.stream, WHOLE, &[(":status", "204")]));
+    server.send(frame(SETTINGS, 0, 0, b""));
+    let request = server.until(deadline, |frame| frame.kind == HEADERS).expect("a request");
+    if responds {
+        server.send(headers(request.stream, WHOLE, &[(":status", "204")]));
     }
     server
 }
 
-fn connections_that_nobody_can_use_end() {
+fn unusable_connections_are_closed() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
     let config = PROXY.replace("EXTRA", "").replace("SERVER", &port.to_string());
     let config = config.replace("server 10s", "server 1200ms");
-    let ask = |client: &mut TcpStream| {
-        client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("the proxy reads");
+    let send_request = |client: &mut TcpStream| {
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("a write");
     };
-    let hear = |client: &mut TcpStream| {
-        let mut room = [0; 12];
-        client.read_exact(&mut room).expect("an answer");
-        String::from_utf8_lossy(&room[9..]).into_owned()
+    let read_status = |client: &mut TcpStream| {
+        let mut buffer = [0; 12];
+        client.read_exact(&mut buffer).expect("a response");
+        String::from_utf8_lossy(&buffer[9..]).into_owned()
     };
 
     // A private connection closes with its client.
     let proxy = Subject::start("private", &config.replace("MODE", "never"));
-    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
-    ask(&mut client);
+    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("a listening proxy");
+    send_request(&mut client);
     let mut server = serve(&listener, true);
-    assert_eq!(hear(&mut client), "204");
+    assert_eq!(read_status(&mut client), "204");
     drop(client);
     let left = server.until(Instant::now() + Duration::from_secs(2), |it| it.kind == GOAWAY);
     assert!(left.is_some(), "the connection waits for a client that has gone");
 
     // A connection that dies silently fails only one request.
     let proxy = Subject::start("dead", &config.replace("MODE", "always"));
-    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
-    ask(&mut client);
+    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("a listening proxy");
+    send_request(&mut client);
     let _dead = serve(&listener, false);
-    assert_eq!(hear(&mut client), "504");
-    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
-    ask(&mut client);
+    assert_eq!(read_status(&mut client), "504");
+    let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("a listening proxy");
+    send_request(&mut client);
     serve(&listener, true);
-    assert_eq!(hear(&mut client), "204");
+    assert_eq!(read_status(&mut client), "204");
 }
 
 /// Sends requests that each time out after 200 ms to a server that never responds. Returns whether the proxy opens a
 /// second connection.
-fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
+fn dead_server_is_detected(name: &str, config: &str, greeting: &[u8]) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.set_nonblocking(true).expect("it need not wait");
+    listener.set_nonblocking(true).expect("a non-blocking socket");
     let port = listener.local_addr().expect("its address").port();
     let config = config.replace("EXTRA", "").replace("SERVER", &port.to_string());
     let config = config.replace("server 10s", "server 200ms").replace("MODE", "always");
@@ -161,24 +162,24 @@ fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
     let (mut clients, mut accepted) = (Vec::new(), Vec::new());
     // Stay below a connection's stream limit.
     while clients.len() < 80 && accepted.len() < 2 {
-        let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
-        client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("the proxy reads");
+        let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("a listening proxy");
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("a write");
         clients.push(client);
         std::thread::sleep(Duration::from_millis(50));
         if let Ok((mut server, _)) = listener.accept() {
-            server.write_all(greeting).expect("the proxy reads");
+            server.write_all(greeting).expect("a write");
             accepted.push(server);
         }
     }
     accepted.len() == 2
 }
 
-fn a_dead_connection_is_noticed_also_if_no_request_waits_long() {
-    assert!(silence_is_noticed("impatient", PROXY, &frame(SETTINGS, 0, 0, b"")));
+fn dead_connection_is_detected_despite_short_timeouts() {
+    assert!(dead_server_is_detected("impatient", PROXY, &frame(SETTINGS, 0, 0, b"")));
 }
 
-fn a_dead_connection_of_fastcgi_is_noticed_too() {
+fn dead_fastcgi_connection_is_detected() {
     let config = PROXY.replace("proto h2", "proto fcgi")
         + "  use-fcgi-app app\nfcgi-app app\n  docroot /srv\n  option mpxs-conns\n  option max-reqs 100\n";
-    assert!(silence_is_noticed("script", &config, b""));
+    assert!(dead_server_is_detected("script", &config, b""));
 }

@@ -23,7 +23,7 @@ pub(crate) struct Subject {
 }
 
 /// Whether the program under test is HAProxy.
-pub(crate) fn is_other() -> bool {
+pub(crate) fn is_haproxy() -> bool {
     Mode::current() != Mode::Standfast
 }
 
@@ -61,17 +61,21 @@ impl Subject {
             .stderr(log)
             .spawn()
             .expect("the program starts");
-        let began = Instant::now();
+        let started = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let said = || fs::read_to_string(folder.join("log")).unwrap_or_default();
-            assert!(began.elapsed() < Duration::from_secs(20), "nobody listens: {}", said());
+            let log_text = || fs::read_to_string(folder.join("log")).unwrap_or_default();
+            assert!(
+                started.elapsed() < Duration::from_secs(20),
+                "the proxy does not listen: {}",
+                log_text()
+            );
             thread::sleep(Duration::from_millis(10));
         }
         Self { folder: home, process, port }
     }
 
     /// Starts a soft stop.
-    pub(crate) fn stop_softly(&self) {
+    pub(crate) fn soft_stop(&self) {
         self.signal(Signal::SIGUSR1);
     }
 
@@ -89,13 +93,14 @@ impl Subject {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(nix::unistd::Pid::from_raw(self.process.id() as i32), signal).expect("it runs");
+        kill(nix::unistd::Pid::from_raw(self.process.id() as i32), signal)
+            .expect("a running proxy");
     }
 
     /// Whether the process exits within ten seconds.
-    pub(crate) fn ends(&mut self) -> bool {
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(10) {
+    pub(crate) fn wait_exit(&mut self) -> bool {
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(10) {
             if matches!(self.process.try_wait(), Ok(Some(_))) {
                 return true;
             }
@@ -107,15 +112,15 @@ impl Subject {
     /// Resident anonymous memory in kB. The pages of the executable are excluded because they vary.
     pub(crate) fn memory(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
-        let status = status.expect("it runs");
+        let status = status.expect("a running proxy");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         line.and_then(|it| it.trim().strip_suffix(" kB")?.parse().ok()).expect("its memory")
     }
 
     /// The CPU time used so far.
-    pub(crate) fn work(&self) -> Duration {
+    pub(crate) fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
-        let stat = stat.expect("it runs");
+        let stat = stat.expect("a running proxy");
         let after = stat.rsplit(')').next().unwrap_or_default();
         let ticks = after.split_ascii_whitespace().skip(11).take(2);
         Duration::from_millis(ticks.filter_map(|it| it.parse::<u64>().ok()).sum::<u64>() * 10)

@@ -151,12 +151,12 @@ fn text(input: &mut &[u8]) -> String {
 
 /// The result of reading a frame.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum Received {
     Frame(Frame),
     /// The connection has ended.
     Closed,
     /// The deadline has passed.
-    Nothing,
+    Timeout,
 }
 
 /// The other end of a connection.
@@ -196,18 +196,18 @@ impl Peer {
     /// A client that has sent its preface, followed by these frames.
     pub(crate) fn client(port: u16, settings: &[u8]) -> Self {
         let mut peer = Self::connect(port);
-        peer.say(PREFACE);
-        peer.say(settings);
+        peer.send(PREFACE);
+        peer.send(settings);
         peer
     }
 
     /// Sends bytes and ignores errors. A closed connection shows at the next read.
-    pub(crate) fn say(&mut self, bytes: impl AsRef<[u8]>) {
-        self.can_say(bytes);
+    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) {
+        self.try_send(bytes);
     }
 
     /// Sends bytes. Returns `false` if the other side has closed.
-    pub(crate) fn can_say(&mut self, bytes: impl AsRef<[u8]>) -> bool {
+    pub(crate) fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> bool {
         self.stream.write_all(bytes.as_ref()).is_ok()
     }
 
@@ -227,7 +227,7 @@ impl Peer {
     }
 
     /// The next frame.
-    pub(crate) fn hear(&mut self, deadline: Instant) -> Heard {
+    pub(crate) fn receive(&mut self, deadline: Instant) -> Received {
         loop {
             if let [a, b, c, kind, flags, s1, s2, s3, s4, rest @ ..] = &self.input[..] {
                 let length = u32::from_be_bytes([0, *a, *b, *c]) as usize;
@@ -239,13 +239,13 @@ impl Peer {
                         payload: payload.to_vec(),
                     };
                     self.input.drain(..9 + length);
-                    return Heard::Frame(frame);
+                    return Received::Frame(frame);
                 }
             }
             match self.fill(deadline) {
-                Some(0) => return Heard::Closed,
+                Some(0) => return Received::Closed,
                 Some(_) => {}
-                None => return Heard::Nothing,
+                None => return Received::Timeout,
             }
         }
     }
@@ -254,10 +254,10 @@ impl Peer {
     pub(crate) fn until(
         &mut self,
         deadline: Instant,
-        mut fits: impl FnMut(&Frame) -> bool,
+        mut matches: impl FnMut(&Frame) -> bool,
     ) -> Option<Frame> {
-        while let Heard::Frame(frame) = self.hear(deadline) {
-            if fits(&frame) {
+        while let Received::Frame(frame) = self.receive(deadline) {
+            if matches(&frame) {
                 return Some(frame);
             }
         }
@@ -268,10 +268,10 @@ impl Peer {
     fn fill(&mut self, deadline: Instant) -> Option<usize> {
         let left = deadline.checked_duration_since(Instant::now())?.max(Duration::from_millis(1));
         self.stream.set_read_timeout(Some(left)).expect("a socket");
-        let mut room = [0; 65536];
-        match self.stream.read(&mut room) {
+        let mut buffer = [0; 65536];
+        match self.stream.read(&mut buffer) {
             Ok(length) => {
-                self.input.extend_from_slice(&room[..length]);
+                self.input.extend_from_slice(&buffer[..length]);
                 Some(length)
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {

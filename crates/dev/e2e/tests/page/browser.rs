@@ -31,17 +31,17 @@ pub(crate) struct Browser {
     child: Child,
     to: ChildStdin,
     from: Receiver<Value>,
-    last: u64,
+    last_id: u64,
     /// The session ID of the only tab.
     session: Value,
     /// Exceptions and console errors that the page has caused.
-    pub(crate) complaints: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 impl Browser {
     /// Starts Chromium on a machine of the lab.
     pub(crate) fn start(machine: &Namespace) -> Self {
-        let mut child = machine.starting(|| {
+        let mut child = machine.in_pid_namespace(|| {
             let mut command = Command::new("bash");
             command.args(["-c", START]).env("HOME", "/tmp");
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash")
@@ -57,8 +57,8 @@ impl Browser {
                 }
             }
         });
-        let complaints = Vec::new();
-        let mut browser = Self { child, to, from, last: 0, session: Value::Null, complaints };
+        let errors = Vec::new();
+        let mut browser = Self { child, to, from, last_id: 0, session: Value::Null, errors };
         let page = eventually("Chromium opens a page", LIMIT, || {
             let targets = browser.call("Target.getTargets", json!({}));
             targets["targetInfos"].as_array()?.iter().find(|it| it["type"] == "page").cloned()
@@ -79,23 +79,23 @@ impl Browser {
 
     /// Sends a command, and returns the whole response, which has a `result` or an `error`.
     pub(crate) fn try_call(&mut self, method: &str, parameters: Value) -> Value {
-        self.last += 1;
-        let mut message = json!({ "id": self.last, "method": method, "params": parameters });
+        self.last_id += 1;
+        let mut message = json!({ "id": self.last_id, "method": method, "params": parameters });
         if !self.session.is_null() {
             message["sessionId"] = self.session.clone();
         }
         let text = format!("{message}\0");
-        self.to.write_all(text.as_bytes()).expect("Chromium listens");
+        self.to.write_all(text.as_bytes()).expect("a write to Chromium");
         loop {
-            let answer = self.from.recv_timeout(LOAD_LIMIT);
-            let answer =
-                answer.unwrap_or_else(|_| panic!("Chromium does not respond to {message}"));
-            let entry = &answer["params"]["entry"];
-            if answer["method"] == "Runtime.exceptionThrown" || entry["level"] == "error" {
-                self.complaints.push(answer["params"].to_string());
+            let response = self.from.recv_timeout(LOAD_LIMIT);
+            let response =
+                response.unwrap_or_else(|_| panic!("Chromium does not respond to {message}"));
+            let entry = &response["params"]["entry"];
+            if response["method"] == "Runtime.exceptionThrown" || entry["level"] == "error" {
+                self.errors.push(response["params"].to_string());
             }
-            if answer["id"] == self.last {
-                return answer;
+            if response["id"] == self.last_id {
+                return response;
             }
         }
     }
@@ -114,9 +114,9 @@ impl Browser {
     /// The value of an expression on the page.
     pub(crate) fn value(&mut self, expression: &str) -> Value {
         let parameters = json!({ "expression": expression, "returnByValue": true });
-        let mut answer = self.call("Runtime.evaluate", parameters);
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
-        answer["result"]["value"].take()
+        let mut response = self.call("Runtime.evaluate", parameters);
+        assert!(response["exceptionDetails"].is_null(), "{expression}: {response}");
+        response["result"]["value"].take()
     }
 
     /// Sets the size of the viewport.

@@ -21,10 +21,10 @@ pub(crate) fn main() -> ExitCode {
     e2e::run(1, || {
         Ok(vec![
             Test::new("the_statistics_page_is_usable_with_200_backends", statistics::page),
-            Test::new("the_backup_shows_what_an_on_call_engineer_needs", on_call::night),
+            Test::new("the_backup_shows_what_an_on_call_engineer_needs", on_call::incident),
             Test::new("states_change_live_during_a_failover", failover),
             Test::new("servers_are_overridden_on_all_nodes", servers::commands),
-            Test::new("recent_requests_of_all_nodes_are_shown", recent::looking_back),
+            Test::new("recent_requests_of_all_nodes_are_shown", recent::recent_requests),
         ])
     })
 }
@@ -103,11 +103,11 @@ fn failover() -> Outcome {
     assert_eq!(browser.value("window.isSame && document.getElementById('r-WEB').open"), true);
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     browser.check_layout("failover");
-    assert_eq!(browser.complaints, Vec::<String>::new());
+    assert_eq!(browser.errors, Vec::<String>::new());
 
     equal_names(&mut browser);
     background(&mut browser);
-    late_answer(&mut browser);
+    late_result(&mut browser);
     tokens(&mut browser);
     // A bookmark with the token in its URL.
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
@@ -132,15 +132,15 @@ fn equal_names(browser: &mut Browser) {
 
 /// A hidden tab does not poll, so its title must not claim that all is well.
 fn background(browser: &mut Browser) {
-    let tell = "document.dispatchEvent(new Event('visibilitychange')), document.title";
+    let notify = "document.dispatchEvent(new Event('visibilitychange')), document.title";
     let hide = "Object.defineProperty(document, 'hidden', { value: true, configurable: true })";
-    assert_eq!(browser.value(&format!("{hide}, {tell}")), "lb2");
-    browser.value(&format!("delete document.hidden, {tell}"));
+    assert_eq!(browser.value(&format!("{hide}, {notify}")), "lb2");
+    browser.value(&format!("delete document.hidden, {notify}"));
     browser.wait("document.title.includes('No problems')");
 }
 
 /// The result of an earlier command does not replace an open confirmation dialog.
-fn late_answer(browser: &mut Browser) {
+fn late_result(browser: &mut Browser) {
     browser.value("ask('Sure?').then((it) => (window.given = it)), 0");
     browser.value("ask('Done.').then(() => (window.isRead = true)), 0");
     assert_eq!(browser.value("document.querySelector('dialog p').textContent"), "Sure?");

@@ -28,9 +28,9 @@ const DEFAULTS: &str = "defaults
 const CARDS: &str = "[...document.querySelectorAll('#problems li')].map((it) => it.textContent)";
 
 /// Makes the page refresh every second instead of every three.
-const HURRY: &str = "setInterval(() => events.onmessage(), 100)";
+const FAST_REFRESH: &str = "setInterval(() => events.onmessage(), 100)";
 
-pub(crate) fn night() -> Outcome {
+pub(crate) fn incident() -> Outcome {
     let mut pair = start()?;
     let mut client = visitor::Browser::new("198.51.100.100:80".parse()?);
     let pause = Duration::from_millis(20);
@@ -40,7 +40,7 @@ pub(crate) fn night() -> Outcome {
     // The page is first opened after the failure.
     pull(&pair)?;
     first_view(browser);
-    browser.value(HURRY);
+    browser.value(FAST_REFRESH);
     one_cable_is_one_card(browser);
     browser.check_layout("cable");
     plug(&pair)?;
@@ -55,7 +55,7 @@ pub(crate) fn night() -> Outcome {
 
     drained_servers(&pair, browser, 2)?;
     drained_servers(&pair, browser, 200)?;
-    assert_eq!(browser.complaints, Vec::<String>::new());
+    assert_eq!(browser.errors, Vec::<String>::new());
     replaced_token(&pair, browser)?;
     clean_restarts(&mut pair, browser)
 }
@@ -70,7 +70,7 @@ fn start() -> Outcome<Cluster> {
     }
     wait_for_web(&pair, 1)?;
     // The nodes have learned each other's names once this has succeeded.
-    pair.run(2, "server list")?.is(0, &[]);
+    pair.run(2, "server list")?.assert_exit(0, &[]);
     Ok(pair)
 }
 
@@ -194,8 +194,8 @@ fn drained_servers(pair: &Cluster, browser: &mut Browser, backends: usize) -> Ou
     let servers = 2 * backends + 1;
     browser.wait(&format!("document.getElementById('q').placeholder.includes(' {servers} ')"));
     let other = "customer_portal_production_eu_central_1";
-    pair.run(2, &format!("server drain {other}/a --for 100s"))?.is(0, &[]);
-    let mut socket = UnixStream::connect(pair.node(2).outside(SOCKET))?;
+    pair.run(2, &format!("server drain {other}/a --for 100s"))?.assert_exit(0, &[]);
+    let mut socket = UnixStream::connect(pair.node(2).outer_path(SOCKET))?;
     socket.set_read_timeout(Some(LIMIT))?;
     socket.write_all(
         format!("set server app/web2 state drain; disable server {other}/b\n").as_bytes(),
@@ -236,7 +236,7 @@ fn replaced_token(pair: &Cluster, browser: &mut Browser) -> Outcome {
 
 fn clean_restarts(pair: &mut Cluster, browser: &mut Browser) -> Outcome {
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.1:9112/?all=1"));
-    browser.value(HURRY);
+    browser.value(FAST_REFRESH);
     for _ in 0..2 {
         pair.program(1, "haproxy")?.stop(LIMIT).ok_or("the proxy does not stop")?;
         browser.wait(&card("(WEB, DB|DB, WEB) lb1 cannot take over.*it was stopped"));

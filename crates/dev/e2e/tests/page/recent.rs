@@ -44,7 +44,7 @@ frontend web
     http-request return status 500
 ";
 
-pub(crate) fn looking_back() -> Outcome {
+pub(crate) fn recent_requests() -> Outcome {
     let (mut site, daemon) = (build(3)?, e2e::standfast()?);
     site.start(3, &daemon.proxy()?, WEB)?;
     for number in [1, 2] {
@@ -124,16 +124,16 @@ fn command_line(site: &Cluster) {
 
 /// Read access shows counts, but neither paths nor clients.
 fn access(site: &Cluster) {
-    let ask = |target: &str, token: &str| {
+    let fetch = |target: &str, token: &str| {
         send(site, 1, 9112, &get(target, &format!("Authorization: Bearer {token}\r\n")))
     };
     for target in ["/v1/requests/recent", "/v1/explain?name=app/web1", "/"] {
-        let (read, change) = (ask(target, TOKEN), ask(target, CHANGE_TOKEN));
+        let (read, change) = (fetch(target, TOKEN), fetch(target, CHANGE_TOKEN));
         assert!(read.starts_with("HTTP/1.1 200") && read.contains("failed"), "{read}");
         assert!(!read.contains("/cart") && !read.contains("\"client\""), "{read}");
         assert!(change.contains("/cart"), "{change}");
     }
-    assert!(ask("/v1/requests/recent?path=/c", TOKEN).starts_with("HTTP/1.1 403"));
+    assert!(fetch("/v1/requests/recent?path=/c", TOKEN).starts_with("HTTP/1.1 403"));
 }
 
 const SECTION: &str = "document.getElementById('recent').textContent";

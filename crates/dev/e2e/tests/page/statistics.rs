@@ -65,7 +65,7 @@ pub(crate) fn page() -> Outcome {
     filter(page);
     action(page);
     refresh(page);
-    assert_eq!(page.0.complaints, Vec::<String>::new());
+    assert_eq!(page.0.errors, Vec::<String>::new());
     without_scripts(page);
     Ok(())
 }

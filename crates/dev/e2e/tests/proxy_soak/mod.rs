@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use lab::heartbeat;
 
 use self::origin::Origin;
@@ -31,7 +31,7 @@ use self::visitor::Visitors;
 const ORIGINS: usize = 4;
 const VISITORS: u64 = 6;
 /// Requests may fail for this long after a disruptive step.
-const MOMENT: Duration = Duration::from_secs(2);
+const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn main() -> ExitCode {
     if let Err(error) = e2e::enter().and_then(|()| e2e::private_network()) {
@@ -47,8 +47,9 @@ pub(crate) fn main() -> ExitCode {
             _ => {}
         }
     }
-    let chance = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |it| it.subsec_micros());
-    let seed = seed.unwrap_or_else(|| if seconds.is_some() { chance().into() } else { 1 });
+    let random_seed =
+        || SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |it| it.subsec_micros());
+    let seed = seed.unwrap_or_else(|| if seconds.is_some() { random_seed().into() } else { 1 });
     let time = Duration::from_secs(seconds.unwrap_or(15));
     println!("proxy soak: seed {seed}, {} s", time.as_secs());
     match soak(seed, time) {
@@ -68,102 +69,106 @@ pub(crate) fn main() -> ExitCode {
 struct Step {
     at: Instant,
     what: String,
-    excuses: Duration,
+    allowed_outage: Duration,
 }
 
 fn soak(seed: u64, time: Duration) -> Result<String, String> {
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     let mut origins: Vec<_> = (1..=ORIGINS).map(Origin::start).collect();
     let ports: Vec<_> = origins.iter().map(Origin::port).collect();
     let mut proxy = Proxy::start(&ports)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut steps = Vec::new();
 
     // The baseline usage, after a warm-up.
     let warm = Visitors::start(VISITORS, proxy.port(), seed);
     thread::sleep(Duration::from_secs(2));
     let mut served = warm.stop();
-    let before = proxy.needs()?;
+    let before = proxy.idle_usage()?;
 
     let visitors = Visitors::start(VISITORS, proxy.port(), seed + 100);
-    while began.elapsed() < time {
-        thread::sleep(Duration::from_millis(50 + dice.below(250) as u64));
+    while started.elapsed() < time {
+        thread::sleep(Duration::from_millis(50 + rng.below(250) as u64));
         let at = Instant::now();
-        let origin = dice.below(ORIGINS);
-        let (what, excuses) = match dice.below(20) {
-            0..=6 => (proxy.reload(&mut dice)?, Duration::ZERO),
+        let origin = rng.below(ORIGINS);
+        let (what, allowed_outage) = match rng.below(20) {
+            0..=6 => (proxy.reload(&mut rng)?, Duration::ZERO),
             7 => (proxy.reload_broken()?, Duration::ZERO),
-            8..=10 if origins.iter().all(Origin::lives) => {
-                origins[origin].die();
-                (format!("server {} dies", origin + 1), MOMENT)
+            8..=10 if origins.iter().all(Origin::is_running) => {
+                origins[origin].kill();
+                (format!("server {} dies", origin + 1), RECOVERY_TIME)
             }
             8..=12 => {
-                origins.iter_mut().for_each(Origin::revive);
-                ("all servers live".to_owned(), Duration::ZERO)
+                origins.iter_mut().for_each(Origin::restart);
+                ("all servers are restarted".to_owned(), Duration::ZERO)
             }
-            13 if proxy.is_ours() => {
+            13 if proxy.is_standfast() => {
                 proxy.kill_worker()?;
-                ("the worker is killed".to_owned(), MOMENT * 2)
+                ("the worker is killed".to_owned(), RECOVERY_TIME * 2)
             }
-            14 => (proxy.order(&format!("shutdown sessions server be/s{}", origin + 1))?, MOMENT),
+            14 => (
+                proxy.command(&format!("shutdown sessions server be/s{}", origin + 1))?,
+                RECOVERY_TIME,
+            ),
             // Drain only the first two, so that one server remains if another is dead.
             15 => (
-                proxy.order(&format!("set server be/s{} state drain", origin % 2 + 1))?,
+                proxy.command(&format!("set server be/s{} state drain", origin % 2 + 1))?,
                 Duration::ZERO,
             ),
-            16 => (proxy.order("show sess")?, Duration::ZERO),
-            17 => (proxy.order("show stat")?, Duration::ZERO),
+            16 => (proxy.command("show sess")?, Duration::ZERO),
+            17 => (proxy.command("show stat")?, Duration::ZERO),
             _ => {
                 for server in 1..=ORIGINS {
-                    proxy.order(&format!("set server be/s{server} state ready"))?;
+                    proxy.command(&format!("set server be/s{server} state ready"))?;
                 }
                 ("all servers are ready".to_owned(), Duration::ZERO)
             }
         };
-        steps.push(Step { at, what, excuses });
+        steps.push(Step { at, what, allowed_outage });
     }
-    let sums = visitors.stop();
-    served.add(&sums);
-    let story = |text: String| {
+    let totals = visitors.stop();
+    served.add(&totals);
+    let report = |text: String| {
         let tail = steps.iter().rev().take(12).rev();
         let lines: Vec<_> = tail
-            .map(|step| format!("  {:7.3} s  {}", (step.at - began).as_secs_f64(), step.what))
+            .map(|step| format!("  {:7.3} s  {}", (step.at - started).as_secs_f64(), step.what))
             .collect();
-        format!("{}\n{}{text}", lines.join("\n"), proxy.last_words())
+        format!("{}\n{}{text}", lines.join("\n"), proxy.log_tail())
     };
-    for failure in &sums.failures {
-        let excused = steps.iter().any(|step| {
+    for failure in &totals.failures {
+        let is_expected = steps.iter().any(|step| {
             // A stall prolongs an expected outage, but does not justify one.
-            let stall = heartbeat::stalled(step.at).min(step.excuses);
-            step.at <= failure.at && failure.at <= step.at + step.excuses + stall + failure.took
+            let stall = heartbeat::stalled(step.at).min(step.allowed_outage);
+            step.at <= failure.at
+                && failure.at <= step.at + step.allowed_outage + stall + failure.took
         });
-        if failure.is_wrong || !excused {
+        if failure.is_wrong || !is_expected {
             let near: Vec<_> = steps
                 .iter()
                 .filter(|step| step.at <= failure.at)
                 .rev()
                 .take(4)
-                .map(|step| format!("{:.3} s {}", (step.at - began).as_secs_f64(), step.what))
+                .map(|step| format!("{:.3} s {}", (step.at - started).as_secs_f64(), step.what))
                 .collect();
-            return Err(story(format!(
+            return Err(report(format!(
                 "at {:.3} s, after {:?}: {}",
-                (failure.at - began).as_secs_f64(),
+                (failure.at - started).as_secs_f64(),
                 near,
                 failure.what
             )));
         }
     }
 
-    origins.iter_mut().for_each(Origin::revive);
-    let after = proxy.needs()?;
+    origins.iter_mut().for_each(Origin::restart);
+    let after = proxy.idle_usage()?;
     if after.descriptors > before.descriptors + 10 {
-        return Err(story(format!(
+        return Err(report(format!(
             "{} descriptors are open, {} were at the start",
             after.descriptors, before.descriptors
         )));
     }
     if after.memory > before.memory * 3 / 2 + (32 << 20) {
-        return Err(story(format!(
+        return Err(report(format!(
             "{} MB of memory, {} MB at the start",
             after.memory >> 20,
             before.memory >> 20
@@ -171,9 +176,9 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
     }
     proxy.stop()?;
     Ok(format!(
-        "{} steps, {} requests, {} failed for a reason, {} waiting connections closed, {} MB",
+        "{} steps, {} requests, {} failed as expected, {} idle connections closed, {} MB",
         steps.len(),
-        served.answers,
+        served.responses,
         served.failures.len(),
         served.closed,
         after.memory >> 20,

@@ -25,7 +25,7 @@ impl Origin {
         let port = 8000 + u16::try_from(number).expect("few servers");
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         let mut origin = Self { number, port, dead: Flag::default(), open: Arc::default() };
-        origin.live(listener);
+        origin.listen(listener);
         origin
     }
 
@@ -33,11 +33,11 @@ impl Origin {
         self.port
     }
 
-    pub(crate) fn lives(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         !is_set(&self.dead)
     }
 
-    fn live(&mut self, listener: TcpListener) {
+    fn listen(&mut self, listener: TcpListener) {
         self.dead = Flag::default();
         listener.set_nonblocking(true).expect("a socket");
         let (dead, open, number) = (Arc::clone(&self.dead), Arc::clone(&self.open), self.number);
@@ -59,21 +59,21 @@ impl Origin {
     }
 
     /// Closes the listener and all connections.
-    pub(crate) fn die(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.dead.store(true, std::sync::atomic::Ordering::Relaxed);
         for stream in self.open.lock().expect("no panic").drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
-    pub(crate) fn revive(&mut self) {
-        if self.lives() {
+    pub(crate) fn restart(&mut self) {
+        if self.is_running() {
             return;
         }
         // The previous listener's thread still holds the port for a moment.
         for _ in 0..1000 {
             if let Ok(listener) = TcpListener::bind(("127.0.0.1", self.port)) {
-                return self.live(listener);
+                return self.listen(listener);
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -82,8 +82,8 @@ impl Origin {
 }
 
 /// The byte at `offset` of the response body for request `id`.
-pub(crate) fn byte(id: u64, place: usize) -> u8 {
-    (id as usize).wrapping_mul(31).wrapping_add(place) as u8
+pub(crate) fn byte(id: u64, offset: usize) -> u8 {
+    (id as usize).wrapping_mul(31).wrapping_add(offset) as u8
 }
 
 fn serve(client: &TcpStream, number: usize) -> io::Result<()> {
@@ -118,7 +118,7 @@ fn serve(client: &TcpStream, number: usize) -> io::Result<()> {
         let mut out =
             format!("HTTP/1.1 200 OK\r\nx-server: {number}\r\nx-id: {id}\r\nx-sum: {sum}\r\n")
                 .into_bytes();
-        let body: Vec<u8> = (0..size).map(|place| byte(id, place)).collect();
+        let body: Vec<u8> = (0..size).map(|offset| byte(id, offset)).collect();
         if id % 3 == 0 && method != "HEAD" {
             out.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
             for chunk in body.chunks(1 + (id as usize * 7) % 9000) {

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use lab::subject::Mode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -31,7 +31,7 @@ pub(crate) struct Proxy {
 }
 
 /// The worker's resource usage.
-pub(crate) struct Needs {
+pub(crate) struct Usage {
     pub(crate) descriptors: usize,
     /// In bytes.
     pub(crate) memory: u64,
@@ -47,7 +47,7 @@ impl Proxy {
         let log = fs::File::create(folder.path().join("log")).map_err(|error| error.to_string())?;
         let file = folder.path().join("cfg");
         let mut text = String::new();
-        write_config(&mut text, folder.path(), port, origins, 0, &mut Dice::new(0));
+        write_config(&mut text, folder.path(), port, origins, 0, &mut Rng::new(0));
         fs::write(&file, text).map_err(|error| error.to_string())?;
         let master = Command::new(&program)
             .args(["-W", "-f"])
@@ -73,11 +73,11 @@ impl Proxy {
     }
 
     /// Reloads with a new random configuration, and waits until it is active.
-    pub(crate) fn reload(&mut self, dice: &mut Dice) -> Result<String, String> {
+    pub(crate) fn reload(&mut self, rng: &mut Rng) -> Result<String, String> {
         self.generation += 1;
         let mut text = String::new();
         let folder = self.folder.path();
-        write_config(&mut text, folder, self.port, &self.origins, self.generation, dice);
+        write_config(&mut text, folder, self.port, &self.origins, self.generation, rng);
         fs::write(folder.join("cfg"), text).map_err(|error| error.to_string())?;
         // Until the master has confirmed the reload, the death of the worker would undo it.
         self.reload_until("Loading success")?;
@@ -98,25 +98,25 @@ impl Proxy {
     /// Triggers a reload and waits for `words` in the log.
     fn reload_until(&self, words: &str) -> Result<(), String> {
         let log = self.folder.path().join("log");
-        let said = || fs::read(&log).unwrap_or_default();
-        let before = said().len();
+        let read_log = || fs::read(&log).unwrap_or_default();
+        let before = read_log().len();
         self.signal(Signal::SIGUSR2)?;
-        let is_said = || String::from_utf8_lossy(&said()[before..]).contains(words);
-        wait(&format!("'{words}' after a reload"), is_said)
+        let is_logged = || String::from_utf8_lossy(&read_log()[before..]).contains(words);
+        wait(&format!("'{words}' after a reload"), is_logged)
     }
 
     fn await_generation(&self) -> Result<(), String> {
         let wanted = format!("generation {}.", self.generation);
         wait(&wanted, || {
-            let mut answer = String::new();
-            let asked = TcpStream::connect(("127.0.0.1", self.port)).and_then(|mut stream| {
+            let mut response = String::new();
+            let result = TcpStream::connect(("127.0.0.1", self.port)).and_then(|mut stream| {
                 stream.set_read_timeout(Some(Duration::from_secs(2)))?;
                 stream.write_all(b"GET /generation HTTP/1.0\r\n\r\n")?;
-                stream.read_to_string(&mut answer)
+                stream.read_to_string(&mut response)
             });
-            asked.is_ok() && answer.contains(&wanted)
+            result.is_ok() && response.contains(&wanted)
         })
-        .map_err(|error| format!("{}{error}", self.last_words()))
+        .map_err(|error| format!("{}{error}", self.log_tail()))
     }
 
     fn workers(&self) -> Vec<i32> {
@@ -126,13 +126,13 @@ impl Proxy {
     }
 
     /// Standfast replaces a worker that dies, while HAProxy's master exits.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn is_standfast(&self) -> bool {
         Mode::current() == Mode::Standfast
     }
 
     /// The worker that was started last.
     fn worker(&self) -> Result<i32, String> {
-        self.workers().last().copied().ok_or_else(|| format!("{}no worker", self.last_words()))
+        self.workers().last().copied().ok_or_else(|| format!("{}no worker", self.log_tail()))
     }
 
     pub(crate) fn kill_worker(&self) -> Result<(), String> {
@@ -143,28 +143,28 @@ impl Proxy {
     }
 
     /// Sends a command to the runtime API.
-    pub(crate) fn order(&self, order: &str) -> Result<String, String> {
-        let mut answer = String::new();
+    pub(crate) fn command(&self, command: &str) -> Result<String, String> {
+        let mut response = String::new();
         // The worker may be a new one that does not listen yet.
         wait("the runtime API", || {
-            answer.clear();
-            let asked =
+            response.clear();
+            let result =
                 UnixStream::connect(self.folder.path().join("api")).and_then(|mut stream| {
                     stream.set_read_timeout(Some(TIMEOUT))?;
-                    stream.write_all(format!("{order}\n").as_bytes())?;
-                    stream.read_to_string(&mut answer)
+                    stream.write_all(format!("{command}\n").as_bytes())?;
+                    stream.read_to_string(&mut response)
                 });
-            asked.is_ok() && !answer.is_empty()
+            result.is_ok() && !response.is_empty()
         })?;
-        match answer.contains("nknown") {
-            true => Err(format!("{order}: {answer}")),
-            false => Ok(order.to_owned()),
+        match response.contains("nknown") {
+            true => Err(format!("{command}: {response}")),
+            false => Ok(command.to_owned()),
         }
     }
 
     /// The worker's usage once it is idle and has closed its idle server connections.
-    pub(crate) fn needs(&self) -> Result<Needs, String> {
-        let look = || -> Result<Needs, String> {
+    pub(crate) fn idle_usage(&self) -> Result<Usage, String> {
+        let measure = || -> Result<Usage, String> {
             let worker = self.worker()?;
             let open =
                 fs::read_dir(format!("/proc/{worker}/fd")).map_err(|error| error.to_string())?;
@@ -172,13 +172,13 @@ impl Proxy {
             let memory = status.unwrap_or_default().lines().find_map(|line| {
                 line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok()
             });
-            Ok(Needs { descriptors: open.count(), memory: memory.unwrap_or(0) << 10 })
+            Ok(Usage { descriptors: open.count(), memory: memory.unwrap_or(0) << 10 })
         };
-        let (mut last, mut since) = (look()?, Instant::now());
-        let began = Instant::now();
-        while since.elapsed() < Duration::from_millis(1500) && began.elapsed() < TIMEOUT {
+        let (mut last, mut since) = (measure()?, Instant::now());
+        let started = Instant::now();
+        while since.elapsed() < Duration::from_millis(1500) && started.elapsed() < TIMEOUT {
             thread::sleep(Duration::from_millis(50));
-            let now = look()?;
+            let now = measure()?;
             if now.descriptors < last.descriptors {
                 since = Instant::now();
             }
@@ -188,10 +188,10 @@ impl Proxy {
     }
 
     /// The end of the proxy's output.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let log = fs::read(self.folder.path().join("log")).unwrap_or_default();
         let log = String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]).into_owned();
-        format!("the proxy said last:\n{log}\n")
+        format!("the proxy's last output:\n{log}\n")
     }
 
     /// Starts a soft stop and waits until the master exits.
@@ -214,7 +214,7 @@ impl Drop for Proxy {
 }
 
 fn wait(what: &str, happened: impl FnMut() -> bool) -> Result<(), String> {
-    lab::journal::wait_for(what, TIMEOUT, happened).map_err(|late| late.to_string())
+    lab::journal::wait_for(what, TIMEOUT, happened).map_err(|error| error.to_string())
 }
 
 /// Writes a configuration with random settings that do not change the responses.
@@ -224,11 +224,11 @@ fn write_config(
     port: u16,
     origins: &[u16],
     generation: u32,
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) {
-    let balance = dice.pick(&["roundrobin", "leastconn", "static-rr", "random", "source"]);
-    let reuse = dice.pick(&["safe", "always", "never", "aggressive"]);
-    let extra = dice.pick(&["", "option forwardfor", "cookie SRV insert indirect nocache"]);
+    let balance = rng.pick(&["roundrobin", "leastconn", "static-rr", "random", "source"]);
+    let reuse = rng.pick(&["safe", "always", "never", "aggressive"]);
+    let extra = rng.pick(&["", "option forwardfor", "cookie SRV insert indirect nocache"]);
     let api = folder.join("api");
     *out = format!(
         "global\n  stats socket {} level admin\n\
@@ -242,7 +242,7 @@ fn write_config(
         api.display()
     );
     for (number, origin) in (1..).zip(origins) {
-        let weight = 1 + dice.below(50);
+        let weight = 1 + rng.below(50);
         let cookie =
             if extra.starts_with("cookie") { format!(" cookie c{number}") } else { String::new() };
         *out += &format!("  server s{number} 127.0.0.1:{origin} weight {weight}{cookie}\n");

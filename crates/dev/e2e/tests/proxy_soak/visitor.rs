@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 
 use crate::proxy_soak::origin::byte;
 use crate::proxy_soak::{Flag, is_set};
@@ -17,13 +17,13 @@ static NEXT: AtomicU64 = AtomicU64::new(1);
 /// The client threads.
 pub(crate) struct Visitors {
     end: Flag,
-    threads: Vec<JoinHandle<Sums>>,
+    threads: Vec<JoinHandle<Totals>>,
 }
 
 /// What the clients observed.
 #[derive(Default)]
-pub(crate) struct Sums {
-    pub(crate) answers: u64,
+pub(crate) struct Totals {
+    pub(crate) responses: u64,
     /// Idle keep-alive connections that the proxy closed.
     pub(crate) closed: u64,
     pub(crate) failures: Vec<Failure>,
@@ -40,9 +40,9 @@ pub(crate) struct Failure {
     pub(crate) is_wrong: bool,
 }
 
-impl Sums {
+impl Totals {
     pub(crate) fn add(&mut self, other: &Self) {
-        self.answers += other.answers;
+        self.responses += other.responses;
         self.closed += other.closed;
     }
 }
@@ -52,25 +52,25 @@ impl Visitors {
         let end = Flag::default();
         let threads = (0..count).map(|number| {
             let end = end.clone();
-            thread::spawn(move || visit(port, &mut Dice::new(seed * 1000 + number), &end))
+            thread::spawn(move || run_client(port, &mut Rng::new(seed * 1000 + number), &end))
         });
         Self { threads: threads.collect(), end }
     }
 
-    pub(crate) fn stop(self) -> Sums {
+    pub(crate) fn stop(self) -> Totals {
         self.end.store(true, Ordering::Relaxed);
-        let mut all = Sums::default();
+        let mut all = Totals::default();
         for thread in self.threads {
-            let sums = thread.join().expect("a visitor does not panic");
-            all.add(&sums);
-            all.failures.extend(sums.failures);
+            let totals = thread.join().expect("a visitor does not panic");
+            all.add(&totals);
+            all.failures.extend(totals.failures);
         }
         all
     }
 }
 
 /// Why a request failed.
-enum Broken {
+enum RequestError {
     /// The connection was closed without a response.
     Closed,
     /// The response is truncated, or is an error page.
@@ -79,29 +79,28 @@ enum Broken {
     Wrong(String),
 }
 
-fn visit(port: u16, dice: &mut Dice, end: &Flag) -> Sums {
-    let mut sums = Sums::default();
+fn run_client(port: u16, rng: &mut Rng, end: &Flag) -> Totals {
+    let mut totals = Totals::default();
     let mut connection: Option<BufReader<TcpStream>> = None;
     while !is_set(end) {
-        let began = Instant::now();
+        let started = Instant::now();
         let reused = connection.is_some();
         let mut stream = match connection.take() {
             Some(stream) => stream,
             None => match connect(port) {
                 Ok(stream) => BufReader::new(stream),
                 Err(error) => {
-                    sums.fail(began, format!("cannot connect: {error}"), false);
+                    totals.fail(started, format!("cannot connect: {error}"), false);
                     thread::sleep(Duration::from_millis(20));
                     continue;
                 }
             },
         };
-        let requests: Vec<_> =
-            (0..1 + dice.below(12) / 11).map(|_| Request::by_chance(dice)).collect();
+        let requests: Vec<_> = (0..1 + rng.below(12) / 11).map(|_| Request::random(rng)).collect();
         let wire: Vec<u8> = requests.iter().flat_map(Request::wire).collect();
-        match dice.below(50) {
+        match rng.below(50) {
             // Abort in the middle of the request, or of the response.
-            0 => drop(stream.get_ref().write_all(&wire[..dice.below(wire.len())])),
+            0 => drop(stream.get_ref().write_all(&wire[..rng.below(wire.len())])),
             1 => {
                 let _ = stream.get_ref().write_all(&wire);
                 let _ = stream.read(&mut [0; 50]);
@@ -114,34 +113,34 @@ fn visit(port: u16, dice: &mut Dice, end: &Flag) -> Sums {
                     if outcome.is_err() {
                         break;
                     }
-                    sums.answers += 1;
+                    totals.responses += 1;
                 }
                 match outcome {
                     Ok(()) => connection = Some(stream),
                     // A real client would retry on a new connection.
-                    Err(Broken::Closed) if reused => sums.closed += 1,
-                    Err(Broken::Closed) => {
-                        sums.fail(began, format!("{}: closed, {sent:?}", requests[0]), false);
+                    Err(RequestError::Closed) if reused => totals.closed += 1,
+                    Err(RequestError::Closed) => {
+                        totals.fail(started, format!("{}: closed, {sent:?}", requests[0]), false);
                     }
-                    Err(Broken::Failed(why)) => {
-                        sums.fail(began, format!("{}: {why}", requests[0]), false);
+                    Err(RequestError::Failed(why)) => {
+                        totals.fail(started, format!("{}: {why}", requests[0]), false);
                     }
-                    Err(Broken::Wrong(why)) => {
-                        sums.fail(began, format!("{}: {why}", requests[0]), true);
+                    Err(RequestError::Wrong(why)) => {
+                        totals.fail(started, format!("{}: {why}", requests[0]), true);
                     }
                 }
             }
         }
-        if dice.below(30) == 0 {
+        if rng.below(30) == 0 {
             connection = None;
         }
     }
-    sums
+    totals
 }
 
-impl Sums {
-    fn fail(&mut self, began: Instant, what: String, is_wrong: bool) {
-        self.failures.push(Failure { at: Instant::now(), took: began.elapsed(), what, is_wrong });
+impl Totals {
+    fn fail(&mut self, started: Instant, what: String, is_wrong: bool) {
+        self.failures.push(Failure { at: Instant::now(), took: started.elapsed(), what, is_wrong });
     }
 }
 
@@ -168,13 +167,13 @@ impl std::fmt::Display for Request {
 }
 
 impl Request {
-    fn by_chance(dice: &mut Dice) -> Self {
-        let method = dice.pick(&["GET", "GET", "GET", "HEAD", "POST"]);
-        let size = dice.pick(&[0, 1, 300, 5000, 100_000]) + dice.below(100);
-        let length = if method == "POST" { dice.pick(&[0, 10, 20_000, 150_000]) } else { 0 };
-        let body = (0..length).map(|place| place as u8).collect();
+    fn random(rng: &mut Rng) -> Self {
+        let method = rng.pick(&["GET", "GET", "GET", "HEAD", "POST"]);
+        let size = rng.pick(&[0, 1, 300, 5000, 100_000]) + rng.below(100);
+        let length = if method == "POST" { rng.pick(&[0, 10, 20_000, 150_000]) } else { 0 };
+        let body = (0..length).map(|offset| offset as u8).collect();
         let id = NEXT.fetch_add(1, Ordering::Relaxed);
-        Self { method, id, size, body, chunked: length > 0 && dice.below(2) == 0 }
+        Self { method, id, size, body, chunked: length > 0 && rng.below(2) == 0 }
     }
 
     fn wire(&self) -> Vec<u8> {
@@ -204,19 +203,20 @@ impl Request {
     }
 
     /// Reads a response and checks that it matches this request.
-    fn check(&self, stream: &mut BufReader<TcpStream>) -> Result<(), Broken> {
-        let cut = |error: io::Error| Broken::Failed(format!("the answer is cut short: {error}"));
+    fn check(&self, stream: &mut BufReader<TcpStream>) -> Result<(), RequestError> {
+        let truncated =
+            |error: io::Error| RequestError::Failed(format!("the response is truncated: {error}"));
         let mut line = String::new();
         match stream.read_line(&mut line) {
             Ok(1..) => {}
-            _ => return Err(Broken::Closed),
+            _ => return Err(RequestError::Closed),
         }
         let status = line.split(' ').nth(1).unwrap_or_default().to_owned();
         let (mut id, mut sum, mut length, mut chunked) = (None, None, None, false);
         loop {
             let mut field = String::new();
-            if stream.read_line(&mut field).map_err(cut)? == 0 {
-                return Err(Broken::Failed("the answer ends in its head".to_owned()));
+            if stream.read_line(&mut field).map_err(truncated)? == 0 {
+                return Err(RequestError::Failed("the response ends in its head".to_owned()));
             }
             let Some((name, value)) = field.trim().split_once(": ") else { break };
             match name {
@@ -229,13 +229,13 @@ impl Request {
         }
         if status != "200" {
             return match status.starts_with('5') {
-                true => Err(Broken::Failed(format!("status {status}"))),
-                false => Err(Broken::Wrong(format!("status {status}"))),
+                true => Err(RequestError::Failed(format!("status {status}"))),
+                false => Err(RequestError::Wrong(format!("status {status}"))),
             };
         }
         let wanted: u64 = self.body.iter().map(|byte| u64::from(*byte)).sum();
         if id != Some(self.id) || sum != Some(wanted) {
-            return Err(Broken::Wrong(format!("got the answer to {id:?}, body {sum:?}")));
+            return Err(RequestError::Wrong(format!("got the response to {id:?}, body {sum:?}")));
         }
         let mut body = Vec::new();
         if self.method == "HEAD" {
@@ -244,28 +244,28 @@ impl Request {
         if chunked {
             loop {
                 let mut line = String::new();
-                stream.read_line(&mut line).map_err(cut)?;
+                stream.read_line(&mut line).map_err(truncated)?;
                 let size =
                     usize::from_str_radix(line.trim(), 16).map_err(|_| match line.is_empty() {
-                        true => Broken::Failed("the body ends early".to_owned()),
-                        false => Broken::Wrong(format!("chunk of size {line:?}")),
+                        true => RequestError::Failed("the body ends early".to_owned()),
+                        false => RequestError::Wrong(format!("chunk of size {line:?}")),
                     })?;
                 let start = body.len();
                 body.resize(start + size, 0);
-                stream.read_exact(&mut body[start..]).map_err(cut)?;
-                stream.read_line(&mut line).map_err(cut)?;
+                stream.read_exact(&mut body[start..]).map_err(truncated)?;
+                stream.read_line(&mut line).map_err(truncated)?;
                 if size == 0 {
                     break;
                 }
             }
         } else {
             body.resize(length.unwrap_or(0), 0);
-            stream.read_exact(&mut body).map_err(cut)?;
+            stream.read_exact(&mut body).map_err(truncated)?;
         }
-        let right = |(place, found): (usize, &u8)| *found == byte(self.id, place);
-        if body.len() != self.size || !body.iter().enumerate().all(right) {
-            return Err(Broken::Wrong(format!(
-                "a body of {} bytes that is not its own",
+        let is_expected = |(offset, found): (usize, &u8)| *found == byte(self.id, offset);
+        if body.len() != self.size || !body.iter().enumerate().all(is_expected) {
+            return Err(RequestError::Wrong(format!(
+                "a body of {} bytes that does not match the request",
                 body.len()
             )));
         }

@@ -17,13 +17,13 @@ pub(crate) const SIGNED: &str = "198.51.100.102";
 /// The health check script.
 pub(crate) const CHECK: &str = "/run/check";
 /// Its content for a healthy and for a failing node.
-pub(crate) const CHECKS: [&str; 2] = ["#!/bin/sh\nexit 0\n", "#!/bin/sh\necho ill\nexit 1\n"];
+pub(crate) const CHECKS: [&str; 2] = ["#!/bin/sh\nexit 0\n", "#!/bin/sh\necho failing\nexit 1\n"];
 /// The key of [`SIGNED`].
 pub(crate) const KEY: &str = "/run/key";
 
-/// The file for node `number`. The nodes have different priorities for each service. `edition` changes a setting that
+/// The file for node `number`. The nodes have different priorities for each service. `revision` changes a setting that
 /// no other node can see.
-pub(crate) fn text(number: usize, standfast: bool, edition: usize) -> String {
+pub(crate) fn text(number: usize, standfast: bool, revision: usize) -> String {
     let priority = |order: [u8; 3]| order[number - 1];
     let check = if standfast { "  track_script {\n    healthy\n  }\n" } else { "" };
     let vmac = if standfast { "  use_vmac\n" } else { "" };
@@ -42,7 +42,7 @@ pub(crate) fn text(number: usize, standfast: bool, edition: usize) -> String {
          {ROUTE} via 198.51.100.9 dev eth0\n  }}\n  virtual_rules {{\n    \
          from 203.0.113.77 table {TABLE} priority 1051\n  }}\n}}\n",
         priority([150, 100, 50]),
-        edition % 5 + 1,
+        revision % 5 + 1,
     );
     text += &format!(
         "vrrp_instance SIX {{\n  interface eth0\n{vmac}  version 3\n  virtual_router_id 52\n  \

@@ -5,7 +5,7 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use lab::{Lab, LabError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -14,15 +14,15 @@ use crate::soak::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB
 
 /// A fault that lasts until it is ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ill {
+pub(crate) enum Fault {
     /// The cable is out: no carrier.
     Unplugged,
     /// The switch forwards nothing; the carrier stays.
     CutOff,
     /// Incoming VRRP packets are dropped.
-    Deaf,
+    InputDropped,
     /// Outgoing VRRP packets are dropped.
-    Mute,
+    OutputDropped,
     /// All processes of the daemon are stopped (SIGSTOP).
     Frozen,
     /// The tracked script fails.
@@ -37,7 +37,7 @@ pub(crate) enum Ill {
 
 /// A fault that is over at once, or after the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blow {
+pub(crate) enum Glitch {
     /// Another program deletes a virtual address.
     AddressDeleted(&'static str),
     /// Another program deletes the virtual route.
@@ -67,32 +67,38 @@ pub(crate) enum Blow {
 /// One step of the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Heals(Ill),
-    Falls(Ill),
-    Takes(Blow),
+    EndFault(Fault),
+    StartFault(Fault),
+    Glitch(Glitch),
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Heals(ill) => write!(f, "no longer {ill:?}"),
-            Self::Falls(ill) => write!(f, "{ill:?}"),
-            Self::Takes(blow) => write!(f, "{blow:?}"),
+            Self::EndFault(fault) => write!(f, "no longer {fault:?}"),
+            Self::StartFault(fault) => write!(f, "{fault:?}"),
+            Self::Glitch(glitch) => write!(f, "{glitch:?}"),
         }
     }
 }
 
-impl Ill {
+impl Fault {
     /// A random fault for a node with this program. Keepalived gets only those that it recovers from.
-    pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
-        const COMMON: [Ill; 4] = [Ill::Unplugged, Ill::CutOff, Ill::Frozen, Ill::Stopped];
-        const OURS: [Ill; 5] = [Ill::Deaf, Ill::Mute, Ill::CheckFails, Ill::NoIpv6, Ill::SmallMtu];
-        let number = dice.below(if standfast { COMMON.len() + OURS.len() } else { COMMON.len() });
+    pub(crate) fn random(rng: &mut Rng, standfast: bool) -> Self {
+        const COMMON: [Fault; 4] = [Fault::Unplugged, Fault::CutOff, Fault::Frozen, Fault::Stopped];
+        const OURS: [Fault; 5] = [
+            Fault::InputDropped,
+            Fault::OutputDropped,
+            Fault::CheckFails,
+            Fault::NoIpv6,
+            Fault::SmallMtu,
+        ];
+        let number = rng.below(if standfast { COMMON.len() + OURS.len() } else { COMMON.len() });
         COMMON.iter().chain(&OURS).nth(number).copied().unwrap_or(Self::Unplugged)
     }
 
     /// Whether the daemon is not running.
-    pub(crate) fn absent(self) -> bool {
+    pub(crate) fn is_daemon_down(self) -> bool {
         matches!(self, Self::Frozen | Self::Stopped)
     }
 
@@ -101,14 +107,14 @@ impl Ill {
         matches!(self, Self::NoIpv6 | Self::SmallMtu)
     }
 
-    /// Injects the fault on node `number`. [`Ill::Stopped`] stops the daemon.
-    pub(crate) fn begin(self, lab: &Lab, number: usize) -> Result<(), LabError> {
+    /// Injects the fault on node `number`. [`Fault::Stopped`] stops the daemon.
+    pub(crate) fn start(self, lab: &Lab, number: usize) -> Result<(), LabError> {
         let node = lab.node(number);
         match self {
             Self::Unplugged => lab.pull(number, 0).map(drop),
             Self::CutOff => lab.mute(number, 0).map(drop),
-            Self::Deaf => filter(lab, number, "input"),
-            Self::Mute => filter(lab, number, "output"),
+            Self::InputDropped => filter(lab, number, "input"),
+            Self::OutputDropped => filter(lab, number, "output"),
             Self::Frozen => {
                 signal_all(lab, number, Signal::SIGSTOP);
                 Ok(())
@@ -119,9 +125,10 @@ impl Ill {
             Self::Stopped => {
                 let limit = Duration::from_secs(15);
                 let ended = lab.daemon(number).stop(limit);
-                ended
-                    .map(drop)
-                    .ok_or(LabError::Late { what: "the end after SIGTERM".into(), limit })
+                ended.map(drop).ok_or(LabError::Timeout {
+                    what: "the daemon exits after SIGTERM".into(),
+                    limit,
+                })
             }
         }
     }
@@ -132,7 +139,9 @@ impl Ill {
         match self {
             Self::Unplugged => lab.plug(number, 0).map(drop),
             Self::CutOff => lab.unmute(number, 0).map(drop),
-            Self::Deaf | Self::Mute => node.command("nft delete table inet soak").map(drop),
+            Self::InputDropped | Self::OutputDropped => {
+                node.command("nft delete table inet soak").map(drop)
+            }
             Self::Frozen => {
                 signal_all(lab, number, Signal::SIGCONT);
                 Ok(())
@@ -140,25 +149,25 @@ impl Ill {
             Self::CheckFails => node.write(CHECK, CHECKS[0]),
             Self::NoIpv6 => {
                 node.command("sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0")?;
-                own_ipv6(lab, number)
+                restore_ipv6_address(lab, number)
             }
             Self::SmallMtu => {
                 node.command("ip link set eth0 mtu 1500")?;
-                own_ipv6(lab, number)
+                restore_ipv6_address(lab, number)
             }
             Self::Stopped => Ok(()),
         }
     }
 }
 
-impl Blow {
+impl Glitch {
     /// A random glitch for a node with this program.
-    pub(crate) fn draw(dice: &mut Dice, standfast: bool) -> Self {
-        let pause = 20 + dice.below(900) as u64;
+    pub(crate) fn random(rng: &mut Rng, standfast: bool) -> Self {
+        let pause = 20 + rng.below(900) as u64;
         let all = [
             Self::Reload,
             Self::CableFlaps(pause),
-            Self::AddressDeleted(dice.pick(&[WEB, WEB6, SIX, SIGNED])),
+            Self::AddressDeleted(rng.pick(&[WEB, WEB6, SIX, SIGNED])),
             Self::RouteDeleted,
             Self::RouteChanged(pause),
             Self::RuleDeleted,
@@ -167,18 +176,18 @@ impl Blow {
             Self::RoleKilled,
             Self::ParentKilled,
             Self::BrokenReload(pause),
-            Self::ReloadWithout(dice.pick(&[CHECK, KEY]), pause),
+            Self::ReloadWithout(rng.pick(&[CHECK, KEY]), pause),
         ];
-        all[dice.below(if standfast { all.len() } else { 2 })]
+        all[rng.below(if standfast { all.len() } else { 2 })]
     }
 
-    /// Injects the glitch on node `number`, whose file has this `edition`. The caller restarts a killed daemon.
-    pub(crate) fn strike(self, lab: &Lab, number: usize, edition: usize) -> Result<(), LabError> {
+    /// Injects the glitch on node `number`, whose file has this `revision`. The caller restarts a killed daemon.
+    pub(crate) fn inject(self, lab: &Lab, number: usize, revision: usize) -> Result<(), LabError> {
         let node = lab.node(number);
         let daemon = lab.daemon(number);
         // Deleting fails if the node holds nothing at the moment.
         let attempt = |line: &str| drop(node.command(line));
-        let file = |edition| conf::text(number, daemon.subject().is_standfast(), edition);
+        let file = |revision| conf::text(number, daemon.subject().is_standfast(), revision);
         match self {
             Self::AddressDeleted(address) => {
                 let list = node.command("ip -o addr show")?;
@@ -201,7 +210,7 @@ impl Blow {
                 node.command("ip link set eth0 down")?;
                 wait(pause);
                 node.command("ip link set eth0 up")?;
-                own_ipv6(lab, number)?;
+                restore_ipv6_address(lab, number)?;
             }
             Self::CableFlaps(pause) => {
                 lab.pull(number, 0)?;
@@ -224,23 +233,23 @@ impl Blow {
                 let _ = daemon.wait_exit(Duration::from_secs(5));
             }
             Self::Reload => {
-                node.write("/run/keepalived.conf", &file(edition))?;
+                node.write("/run/keepalived.conf", &file(revision))?;
                 daemon.reload();
             }
             Self::BrokenReload(pause) => {
-                let broken = file(edition).replace("eth0", "eth7");
+                let broken = file(revision).replace("eth0", "eth7");
                 node.write("/run/keepalived.conf", &broken)?;
                 daemon.reload();
                 wait(pause);
-                node.write("/run/keepalived.conf", &file(edition))?;
+                node.write("/run/keepalived.conf", &file(revision))?;
             }
             Self::ReloadWithout(path, pause) => {
-                let (place, aside) = (node.outside(path), node.outside("/run/aside"));
+                let (original, aside) = (node.outer_path(path), node.outer_path("/run/aside"));
                 let moved = |source| LabError::Io { what: format!("move {path}"), source };
-                fs::rename(&place, &aside).map_err(moved)?;
+                fs::rename(&original, &aside).map_err(moved)?;
                 daemon.reload();
                 wait(pause);
-                fs::rename(&aside, &place).map_err(moved)?;
+                fs::rename(&aside, &original).map_err(moved)?;
             }
         }
         Ok(())
@@ -264,12 +273,12 @@ fn filter(lab: &Lab, number: usize, hook: &str) -> Result<(), LabError> {
         "table inet soak {{\nchain one {{\ntype filter hook {hook} priority 0\n\
          meta l4proto 112 drop\n}}\n}}\n"
     );
-    lab.node(number).feed(&["nft", "-f", "-"], &rules).map(drop)
+    lab.node(number).run_with_input(&["nft", "-f", "-"], &rules).map(drop)
 }
 
 /// Restores the interface's own IPv6 address, which the kernel removed, as network scripts would. Does nothing while
 /// IPv6 is disabled.
-fn own_ipv6(lab: &Lab, number: usize) -> Result<(), LabError> {
+fn restore_ipv6_address(lab: &Lab, number: usize) -> Result<(), LabError> {
     let node = lab.node(number);
     let possible = node.command("sysctl -n net.ipv6.conf.eth0.disable_ipv6");
     if possible.is_ok_and(|value| value.trim() == "0") {

@@ -21,21 +21,21 @@ mod leftovers;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use lab::subject::Mode;
 
 use self::cluster::Cluster;
 
 /// The command line's options.
-struct Order {
+struct Options {
     seed: u64,
     seconds: u64,
     steps: usize,
 }
 
 pub(crate) fn main() -> ExitCode {
-    let order = match order(std::env::args().skip(1)) {
-        Ok(order) => order,
+    let options = match parse_options(std::env::args().skip(1)) {
+        Ok(options) => options,
         Err(text) => {
             eprintln!("soak: {text}");
             return ExitCode::FAILURE;
@@ -46,19 +46,19 @@ pub(crate) fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     if !Mode::current().includes(true) {
-        println!("test result: ok. soak: no play of Keepalived alone");
+        println!("test result: ok. soak: not run with Keepalived alone");
         return ExitCode::SUCCESS;
     }
-    let seed = order.seed;
-    println!("soak: seed {seed}, {} s", order.seconds);
-    match soak(&order) {
+    let seed = options.seed;
+    println!("soak: seed {seed}, {} s", options.seconds);
+    match soak(&options) {
         Ok(steps) => {
             println!("test result: ok. soak: {steps} steps with seed {seed}");
             ExitCode::SUCCESS
         }
         Err((step, text)) => {
             println!("{text}");
-            println!("test result: FAILED. soak: step {step} of seed {seed}; again with");
+            println!("test result: FAILED. soak: step {step} of seed {seed}; repeat with");
             println!("  cargo test --test product -- soak --seed {seed} --steps {step}");
             ExitCode::FAILURE
         }
@@ -66,45 +66,45 @@ pub(crate) fn main() -> ExitCode {
 }
 
 /// Parses `--seconds N`, `--seed N` and `--steps N`. Other options are for test runners and are ignored.
-fn order(mut words: impl Iterator<Item = String>) -> Result<Order, String> {
+fn parse_options(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
     let (mut seed, mut seconds, mut steps) = (None, None, None);
     while let Some(word) = words.next() {
-        let place = match word.as_str() {
+        let slot = match word.as_str() {
             "--seed" => &mut seed,
             "--seconds" => &mut seconds,
             "--steps" => &mut steps,
             _ => continue,
         };
         let value = words.next().and_then(|value| value.parse::<u64>().ok());
-        *place = Some(value.ok_or_else(|| format!("{word} wants a number"))?);
+        *slot = Some(value.ok_or_else(|| format!("{word} needs a number"))?);
     }
     // The default run is reproducible. A long one uses a random seed to find new bugs.
-    let chance = || {
+    let random_seed = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::from(now.subsec_nanos()) % 100_000
     };
-    Ok(Order {
-        seed: seed.unwrap_or_else(|| if seconds.is_some() { chance() } else { 1 }),
+    Ok(Options {
+        seed: seed.unwrap_or_else(|| if seconds.is_some() { random_seed() } else { 1 }),
         seconds: seconds.unwrap_or(if steps.is_some() { 3600 } else { 40 }),
         steps: steps.and_then(|steps| usize::try_from(steps).ok()).unwrap_or(usize::MAX),
     })
 }
 
 /// Runs the test. Returns the number of steps, or the step that failed and a report.
-fn soak(order: &Order) -> Result<usize, (usize, String)> {
-    let mut dice = Dice::new(order.seed);
+fn soak(options: &Options) -> Result<usize, (usize, String)> {
+    let mut rng = Rng::new(options.seed);
     let mut cluster = Cluster::build().map_err(|text| (0, text))?;
-    let deadline = Instant::now() + Duration::from_secs(order.seconds);
+    let deadline = Instant::now() + Duration::from_secs(options.seconds);
     let mut step = 0;
-    let mut play = || {
-        cluster.begin()?;
-        while step < order.steps && Instant::now() < deadline {
+    let mut run = || {
+        cluster.start()?;
+        while step < options.steps && Instant::now() < deadline {
             step += 1;
-            cluster.step(step, &mut dice)?;
+            cluster.step(step, &mut rng)?;
         }
         cluster.finish()
     };
     // Put the error last, where it is visible.
-    play().map_err(|text: String| (step, format!("{}soak: {text}", cluster.story())))?;
+    run().map_err(|text: String| (step, format!("{}soak: {text}", cluster.diagnostics())))?;
     Ok(step)
 }

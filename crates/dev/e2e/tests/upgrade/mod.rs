@@ -315,7 +315,7 @@ fn assert_processes(released: &Binary, expected: &[i32]) {
 /// Asserts that both services have kept their process ids, and run `binary` with their roles and workers.
 fn assert_runs(node: &Node<'_>, binary: &Binary) {
     for service in [node.daemon, node.proxy] {
-        let name = format!("{} on {}", service.subject().called, node.name());
+        let name = format!("{} on {}", service.subject().process_name, node.name());
         let (children, processes) = (service.roles(), binary.processes());
         assert!(processes.contains(&service.pid()), "{name} does not run the current binary");
         assert!(!children.is_empty(), "{name} has no child process");

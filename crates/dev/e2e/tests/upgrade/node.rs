@@ -35,7 +35,7 @@ pub(crate) struct Binary(File);
 impl Binary {
     /// Installs `source` as a package manager does: under another name first, then by a rename.
     pub(crate) fn install(machine: &Namespace, source: &Path) -> Self {
-        let path = machine.outside(PROGRAM);
+        let path = machine.outer_path(PROGRAM);
         let temporary = path.with_extension("new");
         fs::copy(source, &temporary).expect("the binary is copied");
         fs::rename(&temporary, &path).expect("the binary is renamed");

@@ -50,7 +50,7 @@ impl Traffic {
         let wanted = blocks() + EXCHANGES;
         for (name, client) in &self.clients {
             let is_served = client.next(EXCHANGES, since, LIMIT).is_some();
-            assert_eq!(client.complaint(), None, "{name}: a request failed");
+            assert_eq!(client.last_error(), None, "{name}: a request failed");
             assert!(is_served, "{name}: no responses");
         }
         eventually(&format!("{wanted} of {BLOCKS} blocks arrive"), LIMIT, || blocks() >= wanted);
@@ -65,8 +65,8 @@ impl Traffic {
     pub(crate) fn finish(self) {
         self.download.join().expect("no panic").expect("the complete download");
         for (name, client) in self.clients {
-            assert_eq!(client.complaint(), None, "{name}: a request failed");
-            println!("{name}: {} exchanges, no failure", client.answers().len());
+            assert_eq!(client.last_error(), None, "{name}: a request failed");
+            println!("{name}: {} exchanges, no failure", client.responses().len());
         }
     }
 }

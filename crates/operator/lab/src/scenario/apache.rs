@@ -20,13 +20,13 @@ const WEB: &str = include_str!("../../../../../examples/apache/apache2.conf");
 /// The pause between the browser's requests.
 const PAUSE: Duration = Duration::from_millis(20);
 /// This many consecutive pages from one server show that the browser sticks to it.
-const MANY: usize = 30;
+const STICKY_PAGES: usize = 30;
 
 pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     let apache = Subject {
         arguments: ["-D", "FOREGROUND", "-f", "/etc/apache2/apache2.conf"].map(Into::into).to_vec(),
         config: "/etc/apache2/apache2.conf".to_owned(),
-        ready: Ready::Answer(([127, 0, 0, 1], 8081).into()),
+        ready: Ready::Listening(([127, 0, 0, 1], 8081).into()),
         reload: Signal::SIGUSR1,
         ..Subject::new("apache2", packages::program("usr/sbin/apache2")?)
     };
@@ -53,65 +53,72 @@ pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     let mut browser = Browser::new((VIP, 80).into());
     let visitor =
         Visitor::start(cluster.lab(), cluster.lab().client(), PAUSE, move || browser.page());
-    let own = stays(cluster, &visitor, held)?;
+    let server = sticky_server(cluster, &visitor, held)?;
     narrator.line(&format!(
-        "{VIP} is on n1, which sends the browser to {own}. The cookie keeps it there:"
+        "{VIP} is on n1, which sends the browser to {server}. The cookie keeps it there:"
     ))?;
-    narrator.line(&format!("{MANY} more pages came from {own}."))?;
+    narrator.line(&format!("{STICKY_PAGES} more pages came from {server}."))?;
 
-    narrator.step(&format!("Apache on {own} is killed"))?;
-    let number = number(&own)?;
+    narrator.step(&format!("Apache on {server} is killed"))?;
+    let number = number(&server)?;
     let killed = cluster.lab().now();
     cluster.program(number, "apache2")?.kill_tree();
-    if visitor.wait(killed, LIMIT, |page| page != own).is_none() {
-        return Err(cluster.late("the browser gets another server"));
+    if visitor.wait(killed, LIMIT, |page| page != server).is_none() {
+        return Err(cluster.timeout_error("the browser gets another server"));
     }
-    let next = stays(cluster, &visitor, cluster.lab().now())?;
-    let noticed = visitor.noticed(killed);
+    let next = sticky_server(cluster, &visitor, cluster.lab().now())?;
+    let impact = visitor.impact(killed);
     narrator.line(&format!(
         "After three failed checks the browser moves to {next} and stays there.",
     ))?;
-    narrator.line(&format!("The outage lasted {}.", span(noticed.longest)))?;
+    narrator.line(&format!("The outage lasted {}.", span(impact.longest)))?;
     cluster.restart(number, "apache2")?;
 
     narrator.step("The proxy on n1 is stopped")?;
     let stopped = cluster.lab().now();
     cluster.program(1, "haproxy")?.stop(LIMIT);
     let taken = cluster.wait_holder(2, VIP.into(), stopped)?;
-    same(cluster, &next, &stays(cluster, &visitor, taken)?)?;
+    ensure_same_server(cluster, &next, &sticky_server(cluster, &visitor, taken)?)?;
     narrator
         .line(&format!("n2 (priority 100 + 3 for its proxy) now beats n1 (101): {VIP} is on",))?;
     narrator
         .line(&format!("n2 after {}. The browser is still on {next}.", span(taken - stopped)))?;
 
     narrator.step("The proxy on n1 is restarted")?;
-    let begun = cluster.lab().now();
+    let restarted = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
-    let back = cluster.wait_holder(1, VIP.into(), begun)?;
-    same(cluster, &next, &stays(cluster, &visitor, back)?)?;
+    let back = cluster.wait_holder(1, VIP.into(), restarted)?;
+    ensure_same_server(cluster, &next, &sticky_server(cluster, &visitor, back)?)?;
     narrator.line(&format!("n1 takes the address back. The browser is still on {next}."))
 }
 
 /// Checks that all pages requested after `since` come from one server, and returns its name.
-fn stays(cluster: &Cluster, visitor: &Visitor, since: Duration) -> Result<String, LabError> {
-    let Some(pages) = visitor.next(MANY, since, LIMIT) else {
-        let complaint = visitor.complaint().unwrap_or_default();
-        return Err(cluster.late(&format!("the browser gets {MANY} pages ({complaint})")));
+fn sticky_server(
+    cluster: &Cluster,
+    visitor: &Visitor,
+    since: Duration,
+) -> Result<String, LabError> {
+    let Some(pages) = visitor.next(STICKY_PAGES, since, LIMIT) else {
+        let error = visitor.last_error().unwrap_or_default();
+        return Err(
+            cluster.timeout_error(&format!("the browser gets {STICKY_PAGES} pages ({error})"))
+        );
     };
     let first = pages.first().cloned().unwrap_or_default();
-    pages.iter().try_for_each(|page| same(cluster, &first, page))?;
+    pages.iter().try_for_each(|page| ensure_same_server(cluster, &first, page))?;
     Ok(first)
 }
 
-fn same(cluster: &Cluster, wanted: &str, page: &str) -> Result<(), LabError> {
+fn ensure_same_server(cluster: &Cluster, wanted: &str, page: &str) -> Result<(), LabError> {
     if wanted == page {
         return Ok(());
     }
-    Err(cluster.late(&format!("the browser stays on {wanted} instead of moving to {page}")))
+    Err(cluster
+        .timeout_error(&format!("the browser stays on {wanted} instead of moving to {page}")))
 }
 
 /// 2 for `n2`.
 fn number(page: &str) -> Result<usize, LabError> {
     let number = page.strip_prefix('n').and_then(|it| it.parse().ok());
-    number.ok_or_else(|| LabError::Gone(format!("a server in the page {page:?}")))
+    number.ok_or_else(|| LabError::Missing(format!("a server in the page {page:?}")))
 }

@@ -43,7 +43,7 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     let mariadb = Subject {
         arguments: vec![format!("--defaults-file={config}"), "--user=mysql".to_owned()],
         config: config.to_owned(),
-        ready: Ready::Answer(([127, 0, 0, 1], 3306).into()),
+        ready: Ready::Listening(([127, 0, 0, 1], 3306).into()),
         ..Subject::new("mariadbd", packages::program("usr/sbin/mariadbd")?)
     };
     let [first, second] = subjects;
@@ -56,18 +56,18 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
          --innodb-use-native-aio=0",
     )?;
     // The first node bootstraps the cluster, and is an ordinary member afterwards.
-    let found = DATABASE.replace("gcomm://198.51.100.1,198.51.100.2,198.51.100.3", "gcomm://");
-    cluster.start(1, &mariadb, &found)?;
+    let bootstrap = DATABASE.replace("gcomm://198.51.100.1,198.51.100.2,198.51.100.3", "gcomm://");
+    cluster.start(1, &mariadb, &bootstrap)?;
     cluster.lab().write(1, config, DATABASE)?;
-    synced(&cluster, 1)?;
+    wait_synced(&cluster, 1)?;
     query(&cluster, 1, ACCOUNTS)?;
     for number in [2, 3] {
-        let own = DATABASE
+        let node_config = DATABASE
             .replace("node_name = n1", &format!("node_name = n{number}"))
             .replace("address = 198.51.100.1\n", &format!("address = 198.51.100.{number}\n"));
         cluster.lab().node(number).command("chown mysql:mysql /var/lib/mysql")?;
-        cluster.start(number, &mariadb, &own)?;
-        synced(&cluster, number)?;
+        cluster.start(number, &mariadb, &node_config)?;
+        wait_synced(&cluster, number)?;
     }
     let backup =
         VRRP.replace("state MASTER", "state BACKUP").replace("priority 100", "priority 90");
@@ -83,14 +83,17 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
 }
 
 /// Waits until a database is synced with the others.
-fn synced(cluster: &Cluster, number: usize) -> Result<(), LabError> {
+fn wait_synced(cluster: &Cluster, number: usize) -> Result<(), LabError> {
     let is_synced = || query(cluster, number, STATE).is_ok_and(|it| it.trim() == "Synced");
     cluster.until(&format!("the database on n{number} is synced"), is_synced)
 }
 
 /// Queries a database from its own machine.
 fn query(cluster: &Cluster, number: usize, sql: &str) -> Result<String, LabError> {
-    cluster.lab().node(number).feed(&["mariadb", "--socket=/var/lib/mysql/mysqld.sock", "-NB"], sql)
+    cluster
+        .lab()
+        .node(number)
+        .run_with_input(&["mariadb", "--socket=/var/lib/mysql/mysqld.sock", "-NB"], sql)
 }
 
 pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
@@ -98,7 +101,7 @@ pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     let started = cluster.program(1, "keepalived")?.started();
     let held = cluster.wait_holder(1, VIP.into(), started)?;
     let application = Visitor::start(cluster.lab(), cluster.lab().client(), PAUSE, write);
-    let mut used = goes_on(cluster, &application, held)?;
+    let mut used = wait_for_writes(cluster, &application, held)?;
     used.iter_mut().for_each(|it| it.truncate(2));
     used.sort();
     used.dedup();
@@ -106,11 +109,13 @@ pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
         "mysql -h {VIP} -P 3030: the proxy on n1 forwards to {}.",
         used.join(", ")
     ))?;
-    narrator.line(&told(&application, held))?;
+    narrator.line(&describe_impact(&application, held))?;
     let mut browser = Browser::new((VIP, 9000).into()).at("/stats");
     let page = cluster.lab().client().run(move || browser.page());
     if !page.as_ref().is_ok_and(|page| page.contains("mariadb")) {
-        return Err(cluster.late(&format!("the stats page lists mariadb, but it is {page:?}")));
+        return Err(
+            cluster.timeout_error(&format!("the stats page lists mariadb, but it is {page:?}"))
+        );
     }
     narrator.line(&format!("Stats page: http://{VIP}:9000/stats"))?;
 
@@ -122,41 +127,43 @@ pub(super) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result
     narrator.step("The database on n3 is killed")?;
     let killed = cluster.lab().now();
     cluster.program(3, "mariadbd")?.kill_tree();
-    goes_on(cluster, &application, killed)?;
+    wait_for_writes(cluster, &application, killed)?;
     narrator.line("The other databases detect the failure and continue.")?;
-    narrator.line(&told(&application, killed))?;
+    narrator.line(&describe_impact(&application, killed))?;
     cluster.restart(3, "mariadbd")?;
-    synced(cluster, 3)?;
+    wait_synced(cluster, 3)?;
 
     narrator.step("The proxy on n1 is killed")?;
     let killed = cluster.lab().now();
     cluster.program(1, "haproxy")?.kill_tree();
     let taken = cluster.wait_holder(2, VIP.into(), killed)?;
-    goes_on(cluster, &application, taken)?;
+    wait_for_writes(cluster, &application, taken)?;
     narrator
         .line("`killall -0 haproxy` fails twice, so n1's priority drops by 20. n2 takes the")?;
     narrator.line(&format!("address {} after the kill.", span(taken - killed)))?;
-    narrator.line(&told(&application, killed))?;
-    let begun = cluster.lab().now();
+    narrator.line(&describe_impact(&application, killed))?;
+    let restarted = cluster.lab().now();
     cluster.restart(1, "haproxy")?;
-    let back = cluster.wait_holder(1, VIP.into(), begun)?;
-    goes_on(cluster, &application, back)?;
+    let back = cluster.wait_holder(1, VIP.into(), restarted)?;
+    wait_for_writes(cluster, &application, back)?;
 
     narrator.step("n1 is powered off, with its database")?;
     let off = cluster.power_off(1)?;
     let taken = cluster.wait_holder(2, VIP.into(), off)?;
-    goes_on(cluster, &application, taken)?;
+    wait_for_writes(cluster, &application, taken)?;
     narrator.line(&format!("n2 has the address after {}.", span(taken - off)))?;
-    narrator.line(&told(&application, off))?;
+    narrator.line(&describe_impact(&application, off))?;
 
     narrator.step("Was any row lost?")?;
-    let rows = application.answers();
+    let rows = application.responses();
     drop(application);
     let all = query(cluster, 2, "SELECT CONCAT(node, ' ', id) FROM shop.orders")?;
     let all: HashSet<&str> = all.lines().collect();
     let lost: Vec<&String> = rows.iter().filter(|row| !all.contains(row.as_str())).collect();
     if !lost.is_empty() {
-        return Err(cluster.late(&format!("all {} rows exist; missing: {lost:?}", lost.len())));
+        return Err(
+            cluster.timeout_error(&format!("all {} rows exist; missing: {lost:?}", lost.len()))
+        );
     }
     narrator.line(&format!("No: all {} committed rows exist.", rows.len()))
 }
@@ -175,14 +182,14 @@ fn hand_over(
         let rows = execute(&mut session, &format!("{sql} {COUNT}")).map_err(failed)?;
         match rows.trim() {
             "1" => Ok(()),
-            _ => Err(cluster.late(&format!("the session has its row after `{sql}`"))),
+            _ => Err(cluster.timeout_error(&format!("the session has its row after `{sql}`"))),
         }
     };
     run(INSERT)?;
     narrator.line(&format!("mysql> {INSERT}"))?;
     let started = cluster.lab().now();
     narrator.command(cluster, 1, "handover VI_1")?;
-    goes_on(cluster, application, cluster.wait_holder(2, VIP.into(), started)?)?;
+    wait_for_writes(cluster, application, cluster.wait_holder(2, VIP.into(), started)?)?;
     run("COMMIT;")?;
     narrator.line("mysql> COMMIT;")?;
     session.wait().map_err(failed)?;
@@ -191,8 +198,8 @@ fn hand_over(
     narrator.line("The transaction has committed: n2 forwarded its connection to n1.")?;
     let undone = cluster.lab().now();
     narrator.command(cluster, 1, "handover VI_1 --undo")?;
-    goes_on(cluster, application, cluster.wait_holder(1, VIP.into(), undone)?)?;
-    narrator.line(&told(application, started))
+    wait_for_writes(cluster, application, cluster.wait_holder(1, VIP.into(), undone)?)?;
+    narrator.line(&describe_impact(application, started))
 }
 
 /// Sends statements that return one row to a running client, and reads that row. It is empty if the client has failed.
@@ -206,25 +213,25 @@ fn execute(session: &mut Child, sql: &str) -> io::Result<String> {
 }
 
 /// Waits until the application has written 30 rows after `since`, and returns them.
-fn goes_on(
+fn wait_for_writes(
     cluster: &Cluster,
     application: &Visitor,
     since: Duration,
 ) -> Result<Vec<String>, LabError> {
     application.next(30, since, LIMIT).ok_or_else(|| {
-        let complaint = application.complaint().unwrap_or_default();
-        cluster.late(&format!("the application writes 30 rows ({complaint})"))
+        let error = application.last_error().unwrap_or_default();
+        cluster.timeout_error(&format!("the application writes 30 rows ({error})"))
     })
 }
 
-fn told(application: &Visitor, since: Duration) -> String {
-    let noticed = application.noticed(since);
-    let failed = match noticed.failed {
+fn describe_impact(application: &Visitor, since: Duration) -> String {
+    let impact = application.impact(since);
+    let failed = match impact.failed {
         0 => "No write failed".to_owned(),
         1 => "1 write failed".to_owned(),
         many => format!("{many} writes failed"),
     };
-    format!("{failed}; the longest gap between writes was {}.", span(noticed.longest))
+    format!("{failed}; the longest gap between writes was {}.", span(impact.longest))
 }
 
 /// A client of the virtual IP that never reconnects, and is ended after `seconds`.

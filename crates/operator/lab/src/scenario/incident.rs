@@ -7,7 +7,7 @@ mod proxy;
 
 use std::time::Duration;
 
-use super::{Answer, Scenario};
+use super::{Diagnosis, Scenario};
 use crate::LabError;
 use crate::cluster::Cluster;
 use crate::demo::VIP;
@@ -25,9 +25,9 @@ pub(super) const ALL: [Scenario; 13] = [
     machines::AWAKE,
     proxy::SLOW,
     proxy::CERTIFICATES,
-    proxy::BEHIND,
-    proxy::FULL,
-    proxy::LIMIT,
+    proxy::SERVER_CERTIFICATE,
+    proxy::OUT_OF_DESCRIPTORS,
+    proxy::MAXCONN,
 ];
 
 /// The keepalived.conf of one node. A failover takes less than half a second.
@@ -54,7 +54,7 @@ vrrp_instance WEB {{
 fn pair(subjects: [&Subject; 2], files: [String; 2]) -> Result<Cluster, LabError> {
     let mut cluster = Cluster::build(2, &subjects, false)?;
     for (number, (subject, file)) in (1..).zip(subjects.into_iter().zip(files)) {
-        cluster.start(number, &subject.at_home(), &file)?;
+        cluster.start(number, &subject.with_standard_config(), &file)?;
     }
     Ok(cluster)
 }
@@ -62,16 +62,16 @@ fn pair(subjects: [&Subject; 2], files: [String; 2]) -> Result<Cluster, LabError
 /// Two nodes. The first is MASTER, and the second receives its adverts.
 fn healthy(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
     let cluster = pair(subjects, [vrrp(1, 150, ""), vrrp(2, 100, "")])?;
-    settled(&cluster)?;
+    wait_for_election(&cluster)?;
     Ok(cluster)
 }
 
-fn settled(cluster: &Cluster) -> Result<(), LabError> {
+fn wait_for_election(cluster: &Cluster) -> Result<(), LabError> {
     cluster.wait_holder(1, VIP.into(), Duration::ZERO)?;
-    let only = || {
+    let has_one_master = || {
         let lab = cluster.lab();
-        let explained = lab.node(2).told(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
+        let explained = lab.node(2).output(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
         (!lab.holds(2, VIP.into()) && explained.contains("master       198.51.100.1")).then_some(())
     };
-    cluster.until("n2 receives adverts from n1", only)
+    cluster.until("n2 receives adverts from n1", has_one_master)
 }

@@ -1,11 +1,11 @@
 //! The soak test's model: the current state, and the configuration and kernel table that follow
 //! from it.
 
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use lab::farm::VIP;
 
 use crate::balancing::cases::{real, server};
-use crate::balancing::play::GLOBAL;
+use crate::balancing::harness::GLOBAL;
 
 /// The number of real server machines, excluding the sorry server's.
 pub(super) const MACHINES: usize = 3;
@@ -21,7 +21,7 @@ pub(super) const STEADY: u16 = 7;
 pub(super) enum Health {
     Good,
     /// It responds with 503.
-    Sick,
+    Failing,
     /// Its port is closed.
     Dead,
 }
@@ -35,7 +35,7 @@ enum Check {
 
 /// An operator's override of a real server.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Order {
+pub(super) enum Override {
     Disable,
     Weight(usize),
 }
@@ -45,13 +45,13 @@ pub(super) enum Order {
 pub(super) struct Member {
     weight: usize,
     check: Check,
-    pub(super) order: Option<Order>,
+    pub(super) overridden: Option<Override>,
 }
 
 impl Member {
-    fn any(dice: &mut Dice) -> Self {
-        let check = dice.pick(&[Check::None, Check::Tcp, Check::Http, Check::Http]);
-        Self { weight: 1 + dice.below(3), check, order: None }
+    fn random(rng: &mut Rng) -> Self {
+        let check = rng.pick(&[Check::None, Check::Tcp, Check::Http, Check::Http]);
+        Self { weight: 1 + rng.below(3), check, overridden: None }
     }
 
     fn is_up(self, health: Health) -> bool {
@@ -86,29 +86,29 @@ pub(super) struct Service {
 }
 
 impl Service {
-    fn any(dice: &mut Dice) -> Self {
+    fn random(rng: &mut Rng) -> Self {
         Self {
-            scheduler: dice.pick(&["rr", "wrr", "lc", "wlc"]),
-            quorum: 1 + dice.below(5),
-            sorry: dice.pick(&[false, true]),
-            inhibit: dice.pick(&[false, true]),
-            alpha: dice.pick(&[false, true]),
-            members: std::array::from_fn(|_| Some(Member::any(dice))),
+            scheduler: rng.pick(&["rr", "wrr", "lc", "wlc"]),
+            quorum: 1 + rng.below(5),
+            sorry: rng.pick(&[false, true]),
+            inhibit: rng.pick(&[false, true]),
+            alpha: rng.pick(&[false, true]),
+            members: std::array::from_fn(|_| Some(Member::random(rng))),
         }
     }
 
-    fn edit(&mut self, dice: &mut Dice) {
-        let other = Self::any(dice);
-        let machine = dice.below(MACHINES);
+    fn edit(&mut self, rng: &mut Rng) {
+        let other = Self::random(rng);
+        let machine = rng.below(MACHINES);
         let count = self.members.iter().flatten().count();
-        match (dice.below(9), &mut self.members[machine]) {
+        match (rng.below(9), &mut self.members[machine]) {
             (0, _) => self.scheduler = other.scheduler,
             (1, _) => self.quorum = other.quorum,
             (2, _) => self.sorry = !self.sorry,
             (3, _) => self.inhibit = !self.inhibit,
             (4, _) => self.alpha = !self.alpha,
-            (5, place @ Some(_)) if count > 1 => *place = None,
-            (_, place) => *place = Some(Member::any(dice)),
+            (5, slot @ Some(_)) if count > 1 => *slot = None,
+            (_, slot) => *slot = Some(Member::random(rng)),
         }
     }
 
@@ -136,9 +136,10 @@ impl Service {
     /// Machines and their weights in the kernel.
     pub(super) fn destinations(&self, health: &[Health]) -> Vec<(usize, usize)> {
         let weight = |machine: usize, member: Member| {
-            let serves = member.is_up(health[machine]) && member.order != Some(Order::Disable);
-            serves.then_some(match member.order {
-                Some(Order::Weight(weight)) => weight,
+            let serves =
+                member.is_up(health[machine]) && member.overridden != Some(Override::Disable);
+            serves.then_some(match member.overridden {
+                Some(Override::Weight(weight)) => weight,
                 _ => member.weight,
             })
         };
@@ -164,19 +165,19 @@ pub(super) struct Model {
 }
 
 impl Model {
-    pub(super) fn any(dice: &mut Dice) -> Self {
-        let services = std::array::from_fn(|_| Some(Service::any(dice)));
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let services = std::array::from_fn(|_| Some(Service::random(rng)));
         Self { services, health: [Health::Good; MACHINES + 1] }
     }
 
     /// Makes up to three changes to the configuration.
-    pub(super) fn edit(&mut self, dice: &mut Dice) {
+    pub(super) fn edit(&mut self, rng: &mut Rng) {
         let before = self.services.clone();
-        for _ in 0..=dice.below(3) {
-            match &mut self.services[dice.below(SERVICES)] {
-                place @ None => *place = Some(Service::any(dice)),
-                place if dice.below(12) == 0 => *place = None,
-                Some(service) => service.edit(dice),
+        for _ in 0..=rng.below(3) {
+            match &mut self.services[rng.below(SERVICES)] {
+                slot @ None => *slot = Some(Service::random(rng)),
+                slot if rng.below(12) == 0 => *slot = None,
+                Some(service) => service.edit(rng),
             }
         }
         // A server that is in both files keeps its override.
@@ -184,22 +185,22 @@ impl Model {
             let (Some(before), Some(now)) = (before, now) else { continue };
             for (before, now) in before.members.iter().zip(&mut now.members) {
                 if let (Some(before), Some(now)) = (before, now) {
-                    now.order = before.order;
+                    now.overridden = before.overridden;
                 }
             }
         }
     }
 
     /// Overrides do not survive a restart of the daemon.
-    pub(super) fn forget_orders(&mut self) {
+    pub(super) fn clear_overrides(&mut self) {
         let members = self.services.iter_mut().flatten().flat_map(|it| &mut it.members);
-        members.flatten().for_each(|member| member.order = None);
+        members.flatten().for_each(|member| member.overridden = None);
     }
 
     /// The virtual servers that are in the file, with their ports.
     pub(super) fn present(&self) -> impl Iterator<Item = (usize, &Service)> {
         let all = self.services.iter().enumerate();
-        all.filter_map(|(place, service)| Some((port(place), service.as_ref()?)))
+        all.filter_map(|(index, service)| Some((port(index), service.as_ref()?)))
     }
 
     /// The configuration. `version` is the weight of the steady server, so that the table shows which file is loaded.

@@ -12,19 +12,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{
-    Asks, CONFIG, Duration, GET, NOWHERE, PEM, POST, answer, client_config, connect, endpoint,
-    fields, frame, play, reason, run, start_under, start_with,
+    CLOSED_PORT, CONFIG, Duration, GET, OpenRequest, PEM, POST, client_config, connect, endpoint,
+    fields, frame, read_status, reason, run, run_steps, start_under, start_with,
 };
 use crate::http2::case::Case;
 use crate::http2::subject::FILES;
 
 pub(crate) const CASES: &[Case] = &[
     case!(rules_decide_on_the_first_packet).standfast_only(),
-    case!(rules_know_the_time_of_a_round_trip).standfast_only(),
-    case!(a_busy_client_that_a_reload_rejects_cannot_stay).standfast_only(),
+    case!(rules_can_read_the_round_trip_time).standfast_only(),
+    case!(reload_closes_a_busy_connection_that_new_rules_reject).standfast_only(),
     case!(a_host_that_needs_a_client_certificate_gets_421).standfast_only(),
     case!(requests_that_outlast_their_streams_have_a_limit).standfast_only(),
-    case!(a_connection_serves_no_more_than_its_total_of_requests).standfast_only(),
+    case!(max_total_limits_requests_per_connection).standfast_only(),
     case!(glitches_are_counted_and_end_the_connection).standfast_only(),
     case!(uploads_beyond_the_memory_limit_close_connections).standfast_only(),
     case!(show_quic_lists_a_connection).standfast_only(),
@@ -36,16 +36,16 @@ fn rules_decide_on_the_first_packet() {
   quic-initial send-retry if { src 127.0.0.3 }
   quic-initial dgram-drop if { src 127.0.0.4 }
   quic-initial reject";
-    let subject = start_with("initial", &CONFIG.replace("frontend fe", rules), NOWHERE);
+    let subject = start_with("initial", &CONFIG.replace("frontend fe", rules), CLOSED_PORT);
     run(async {
-        let begin = |host, port| {
+        let connect_from = |host, port| {
             let endpoint = Endpoint::client((Ipv4Addr::new(127, 0, 0, host), port).into()).ok()?;
             let to = (Ipv4Addr::LOCALHOST, subject.port).into();
             Some(endpoint.connect_with(client_config(), to, "a.example").expect("a name"))
         };
-        let from = |host| begin(host, 0).expect("a port");
+        let from = |host| connect_from(host, 0).expect("a port");
         // The second client uses a privileged source port.
-        let unheard = [from(4), begin(2, 1023).expect("a privileged port")];
+        let ignored = [from(4), connect_from(2, 1023).expect("a privileged port")];
         from(2).await.expect("a handshake");
         from(3).await.expect("a handshake after a retry");
         let refused = from(5).await.expect_err("a refusal");
@@ -55,25 +55,25 @@ fn rules_decide_on_the_first_packet() {
             "{refused}"
         );
         // These two started first, so they would have a response by now.
-        for client in unheard {
+        for client in ignored {
             assert!(timeout(Duration::ZERO, client).await.is_err());
         }
     });
 }
 
-fn rules_know_the_time_of_a_round_trip() {
+fn rules_can_read_the_round_trip_time() {
     let rules = "frontend fe
   tcp-request session reject unless { fc_rtt(us) gt 0 }
   http-request deny unless { fc_rtt(us) gt 0 } { fc_rtt lt 10000 }";
-    let subject = start_with("round-trip", &CONFIG.replace("frontend fe", rules), NOWHERE);
-    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
+    let subject = start_with("round-trip", &CONFIG.replace("frontend fe", rules), CLOSED_PORT);
+    assert_eq!(run(async { run_steps(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
-fn a_connection_serves_no_more_than_its_total_of_requests() {
+fn max_total_limits_requests_per_connection() {
     let global = "global\n  tune.quic.fe.stream.max-total 2";
-    let subject = start_with("total", &format!("{global}{CONFIG}"), NOWHERE);
-    let requests = vec![Asks(fields(&GET), true); 3];
-    let responses = run(async { play(&endpoint(), subject.port, &requests).await });
+    let subject = start_with("total", &format!("{global}{CONFIG}"), CLOSED_PORT);
+    let requests = vec![OpenRequest(fields(&GET), true); 3];
+    let responses = run(async { run_steps(&endpoint(), subject.port, &requests).await });
     assert!(responses.starts_with("200 200 REQUEST_REJECTED"), "{responses}");
 }
 
@@ -81,10 +81,10 @@ fn glitches_are_counted_and_end_the_connection() {
     let global = "global\n  tune.quic.fe.sec.glitches-threshold 2";
     let rule = "frontend fe\n  http-request deny deny_status 400 if { fc_glitches eq 1 }";
     let config = format!("{global}{}", CONFIG.replace("frontend fe", rule));
-    let subject = start_with("glitches", &config, NOWHERE);
-    let [good, bad] = [&GET[..], &GET[1..]].map(|head| Asks(fields(head), true));
+    let subject = start_with("glitches", &config, CLOSED_PORT);
+    let [good, bad] = [&GET[..], &GET[1..]].map(|head| OpenRequest(fields(head), true));
     let requests = [good.clone(), bad.clone(), good, bad];
-    let responses = run(async { play(&endpoint(), subject.port, &requests).await });
+    let responses = run(async { run_steps(&endpoint(), subject.port, &requests).await });
     assert!(responses.starts_with("200 MESSAGE_ERROR 400"), "{responses}");
     assert!(responses.ends_with("EXCESSIVE_LOAD"), "{responses}");
 }
@@ -126,11 +126,11 @@ fn uploads_beyond_the_memory_limit_close_connections() {
     // response.
     let address = (Ipv4Addr::LOCALHOST, subject.port).into();
     let handshake = async || endpoint().connect(address, "www.example.test").ok()?.await.ok();
-    let request = [Asks(fields(&GET), true)];
+    let request = [OpenRequest(fields(&GET), true)];
     let is_served = || {
         run(async {
             handshake().await.is_some()
-                && play(&endpoint(), subject.port, &request).await == "200 alive"
+                && run_steps(&endpoint(), subject.port, &request).await == "200 alive"
         })
     };
     assert!(wait_until(Duration::from_secs(120), || is_served().then_some(())).is_some());
@@ -138,7 +138,8 @@ fn uploads_beyond_the_memory_limit_close_connections() {
 
 fn show_quic_lists_a_connection() {
     let path = format!("{FILES}/show-quic.sock");
-    let subject = start_with("show", &format!("global\n  stats socket {path}{CONFIG}"), NOWHERE);
+    let subject =
+        start_with("show", &format!("global\n  stats socket {path}{CONFIG}"), CLOSED_PORT);
     let query = |command: &str| {
         let (mut socket, mut text) = (UnixStream::connect(&path).expect("the API"), String::new());
         writeln!(socket, "{command}").expect("a command");
@@ -157,27 +158,28 @@ fn show_quic_lists_a_connection() {
     });
 }
 
-fn a_busy_client_that_a_reload_rejects_cannot_stay() {
-    let subject = start_with("staying", &format!("global\n  master-worker{CONFIG}"), NOWHERE);
+fn reload_closes_a_busy_connection_that_new_rules_reject() {
+    let subject = start_with("staying", &format!("global\n  master-worker{CONFIG}"), CLOSED_PORT);
     run(async {
         let connection = connect(&endpoint(), subject.port).await;
-        let (mut upload, its_answer) = connection.open_bi().await.expect("a stream");
-        upload.write_all(&fields(&POST)).await.expect("it reads");
+        let (mut upload, upload_response) = connection.open_bi().await.expect("a stream");
+        upload.write_all(&fields(&POST)).await.expect("a write");
         let mut control = connection.accept_uni().await.expect("a control stream");
-        let mut room = [0; 64];
-        control.read(&mut room).await.expect("settings");
+        let mut buffer = [0; 64];
+        control.read(&mut buffer).await.expect("settings");
         subject.reload("frontend fe", "frontend fe\n  tcp-request connection reject");
-        let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
-        assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
-        let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
-        let last = heard.expect("the end of the grace").ok().flatten().map(|end| &room[..end]);
+        let received = timeout(Duration::from_secs(10), control.read(&mut buffer)).await;
+        assert!(matches!(received, Ok(Ok(Some(_)))) && buffer[0] == 7, "no GOAWAY: {received:?}");
+        let received = timeout(Duration::from_secs(10), control.read(&mut buffer)).await;
+        let last =
+            received.expect("the end of the grace period").ok().flatten().map(|end| &buffer[..end]);
         assert!(matches!(last, Some([7, .., 1, 4])), "the second stream is not named: {last:?}");
-        let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
-        let _ = sending.write_all(&fields(&GET)).await;
-        let _ = sending.finish();
-        assert_eq!(answer(hearing).await.ok().as_deref(), Some("REQUEST_REJECTED"));
+        let (mut send_stream, recv_stream) = connection.open_bi().await.expect("a stream");
+        let _ = send_stream.write_all(&fields(&GET)).await;
+        let _ = send_stream.finish();
+        assert_eq!(read_status(recv_stream).await.ok().as_deref(), Some("REQUEST_REJECTED"));
         let _ = upload.finish();
-        assert_eq!(answer(its_answer).await.ok().as_deref(), Some("200"));
+        assert_eq!(read_status(upload_response).await.ok().as_deref(), Some("200"));
     });
 }
 
@@ -186,10 +188,11 @@ fn a_host_that_needs_a_client_certificate_gets_421() {
     let lines = format!("{pem}\n{pem} [verify required ca-file {pem}] admin.example\n");
     fs::write(&list, lines).expect("a file");
     let config = CONFIG.replace("PORT crt PEM", &format!("PORT crt-list {list}"));
-    let subject = start_with("misdirected", &config, NOWHERE);
+    let subject = start_with("misdirected", &config, CLOSED_PORT);
     let admin = fields(&[GET[0], GET[1], GET[2], (":authority", "Admin.example.:443")]);
-    let played = run(async { play(&endpoint(), subject.port, &[Asks(admin, true)]).await });
-    assert_eq!(played, "421 alive");
+    let result =
+        run(async { run_steps(&endpoint(), subject.port, &[OpenRequest(admin, true)]).await });
+    assert_eq!(result, "421 alive");
 }
 
 fn requests_that_outlast_their_streams_have_a_limit() {
@@ -204,14 +207,14 @@ fn requests_that_outlast_their_streams_have_a_limit() {
     fs::write(&script, service).expect("a file");
     let global = format!("global\n  lua-load {script}\n  tune.quic.frontend.max-streams-bidi 2");
     let config = CONFIG.replace("frontend fe", "frontend fe\n  http-request use-service lua.late");
-    let subject = start_with("outlast", &format!("{global}{config}"), NOWHERE);
+    let subject = start_with("outlast", &format!("{global}{config}"), CLOSED_PORT);
     run(async {
         let connection = connect(&endpoint(), subject.port).await;
         for expected in ["200", "200", "200", "200", "REQUEST_REJECTED"] {
-            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
-            let _ = sending.write_all(&fields(&GET)).await;
-            let _ = sending.finish();
-            assert_eq!(answer(hearing).await.ok().as_deref(), Some(expected));
+            let (mut send_stream, recv_stream) = connection.open_bi().await.expect("a stream");
+            let _ = send_stream.write_all(&fields(&GET)).await;
+            let _ = send_stream.finish();
+            assert_eq!(read_status(recv_stream).await.ok().as_deref(), Some(expected));
         }
     });
 }

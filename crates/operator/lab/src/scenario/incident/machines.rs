@@ -5,7 +5,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Answer, Scenario, healthy, settled, vrrp};
+use super::{Diagnosis, Scenario, healthy, vrrp, wait_for_election};
 use crate::LabError;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
@@ -30,9 +30,9 @@ pub(super) const SCRIPT: Scenario = Scenario {
         let tracks = vrrp(1, 150, "    track_script {\n        chk_web\n    }\n");
         let mut cluster = Cluster::build(2, &subjects, false)?;
         cluster.lab().write(1, "/etc/keepalived/check", "#!/bin/sh\n")?;
-        cluster.start(1, &subjects[0].at_home(), &format!("{script}{tracks}"))?;
-        cluster.start(2, &subjects[1].at_home(), &vrrp(2, 100, ""))?;
-        settled(&cluster)?;
+        cluster.start(1, &subjects[0].with_standard_config(), &format!("{script}{tracks}"))?;
+        cluster.start(2, &subjects[1].with_standard_config(), &vrrp(2, 100, ""))?;
+        wait_for_election(&cluster)?;
         Ok(cluster)
     },
     play: |cluster, narrator| {
@@ -44,21 +44,21 @@ pub(super) const SCRIPT: Scenario = Scenario {
         }
         narrator.line(&format!("{VIP} has moved to n2 and back three times."))
     },
-    answers: &[
-        Answer {
+    diagnoses: &[
+        Diagnosis {
             node: 1,
             command: "explain WEB",
-            says: &["chk_web", "is flapping", "connection refused", "find out why"],
+            expected: &["chk_web", "is flapping", "connection refused", "find out why"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "timeline",
-            says: &["chk_web", "failed", "exited with status 1", "times within"],
+            expected: &["chk_web", "failed", "exited with status 1", "times within"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "doctor",
-            says: &["chk_web", "is flapping", "since", "status 1", "Find out why"],
+            expected: &["chk_web", "is flapping", "since", "status 1", "Find out why"],
         },
     ],
 };
@@ -67,7 +67,7 @@ pub(super) const SCRIPT: Scenario = Scenario {
 const OFFSET: &str = "/etc/faketimerc";
 
 /// Gives n1 a fake wall clock, which can be set without affecting the real machine.
-fn own_clock(cluster: &Cluster) -> Result<(), LabError> {
+fn install_faketime(cluster: &Cluster) -> Result<(), LabError> {
     let folders =
         ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib", "/usr/lib64"];
     let libraries = folders.map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
@@ -78,10 +78,10 @@ fn own_clock(cluster: &Cluster) -> Result<(), LabError> {
 }
 
 /// Makes a daemon reread the offset on every call, and keep the real monotonic clocks.
-fn watches_clock(subject: &Subject) -> Subject {
+fn with_faketime(subject: &Subject) -> Subject {
     let names = ["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC"];
     let environment = names.map(|name| (name.to_owned(), "1".to_owned())).to_vec();
-    Subject { environment, ..subject.at_home() }
+    Subject { environment, ..subject.with_standard_config() }
 }
 
 pub(super) const CLOCK: Scenario = Scenario {
@@ -90,10 +90,10 @@ pub(super) const CLOCK: Scenario = Scenario {
     build: |subjects| {
         let key = "    auth_hmac {\n        key 1 0123456789abcdef0123456789abcdef\n    }\n";
         let mut cluster = Cluster::build(2, &subjects, false)?;
-        own_clock(&cluster)?;
-        cluster.start(1, &watches_clock(subjects[0]), &vrrp(1, 150, key))?;
-        cluster.start(2, &subjects[1].at_home(), &vrrp(2, 100, key))?;
-        settled(&cluster)?;
+        install_faketime(&cluster)?;
+        cluster.start(1, &with_faketime(subjects[0]), &vrrp(1, 150, key))?;
+        cluster.start(2, &subjects[1].with_standard_config(), &vrrp(2, 100, key))?;
+        wait_for_election(&cluster)?;
         Ok(cluster)
     },
     play: |cluster, narrator| {
@@ -102,17 +102,17 @@ pub(super) const CLOCK: Scenario = Scenario {
         cluster.wait_holder(2, VIP.into(), since)?;
         narrator.line("Each node now rejects the other's adverts: both are MASTER.")
     },
-    answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["clock", "NTP"] },
-        Answer {
+    diagnoses: &[
+        Diagnosis { node: 1, command: "explain WEB", expected: &["clock", "NTP"] },
+        Diagnosis {
             node: 1,
             command: "timeline",
-            says: &["the clock was set forward by 60 min", "auth_hmac", "NTP"],
+            expected: &["the clock was set forward by 60 min", "auth_hmac", "NTP"],
         },
-        Answer { node: 1, command: "doctor", says: &["since", "clock", "NTP"] },
-        Answer { node: 2, command: "explain WEB", says: &["3600 s from our clock", "NTP"] },
-        Answer { node: 2, command: "timeline", says: &["s from our clock", "NTP"] },
-        Answer { node: 2, command: "doctor", says: &["since", "s from our clock", "NTP"] },
+        Diagnosis { node: 1, command: "doctor", expected: &["since", "clock", "NTP"] },
+        Diagnosis { node: 2, command: "explain WEB", expected: &["3600 s from our clock", "NTP"] },
+        Diagnosis { node: 2, command: "timeline", expected: &["s from our clock", "NTP"] },
+        Diagnosis { node: 2, command: "doctor", expected: &["since", "s from our clock", "NTP"] },
     ],
 };
 
@@ -126,22 +126,22 @@ pub(super) const FROZEN: Scenario = Scenario {
         cluster.wait_holder(2, VIP.into(), since)?;
         narrator.line("n2 has taken over. n1 is frozen and still has the address too.")
     },
-    answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["is suspended", "kill -CONT"] },
-        Answer {
+    diagnoses: &[
+        Diagnosis { node: 1, command: "explain WEB", expected: &["is suspended", "kill -CONT"] },
+        Diagnosis {
             node: 2,
             command: "explain WEB",
-            says: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
+            expected: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
         },
-        Answer {
+        Diagnosis {
             node: 2,
             command: "doctor",
-            says: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
+            expected: &["198.51.100.1", "has stopped sending adverts", "standfast status"],
         },
-        Answer {
+        Diagnosis {
             node: 2,
             command: "timeline",
-            says: &["MASTER because no advert was received from the master 198.51.100.1"],
+            expected: &["MASTER because no advert was received from the master 198.51.100.1"],
         },
     ],
 };
@@ -155,14 +155,23 @@ pub(super) const AWAKE: Scenario = Scenario {
         signal_all(cluster, Signal::SIGSTOP)?;
         cluster.wait_holder(2, VIP.into(), since)?;
         signal_all(cluster, Signal::SIGCONT)?;
-        let yields = cluster.program(2, "keepalived")?.wait_line("Entering BACKUP", since, LIMIT);
-        yields.ok_or_else(|| cluster.late("n2 yields"))?;
+        let backup_line =
+            cluster.program(2, "keepalived")?.wait_line("Entering BACKUP", since, LIMIT);
+        backup_line.ok_or_else(|| cluster.timeout_error("n2 yields"))?;
         narrator.line("n2 took over, and returned the address when n1 resumed.")
     },
-    answers: &[
-        Answer { node: 1, command: "timeline", says: &["stalled for", "suspended", "hypervisor"] },
-        Answer { node: 1, command: "explain WEB", says: &["stalled for", "ago", "hypervisor"] },
-        Answer { node: 1, command: "doctor", says: &["stalled for", "ago", "hypervisor"] },
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["stalled for", "suspended", "hypervisor"],
+        },
+        Diagnosis {
+            node: 1,
+            command: "explain WEB",
+            expected: &["stalled for", "ago", "hypervisor"],
+        },
+        Diagnosis { node: 1, command: "doctor", expected: &["stalled for", "ago", "hypervisor"] },
     ],
 };
 

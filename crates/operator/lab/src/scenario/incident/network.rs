@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Scenario, healthy, pair, vrrp};
+use super::{Diagnosis, Scenario, healthy, pair, vrrp};
 use crate::demo::VIP;
 
 /// A distribution's typical example rules, which do not mention VRRP.
@@ -22,41 +22,45 @@ pub(super) const FIREWALL: Scenario = Scenario {
     build: healthy,
     play: |cluster, narrator| {
         let since = cluster.lab().now();
-        cluster.lab().node(2).feed(&["nft", "-f", "-"], RULES)?;
+        cluster.lab().node(2).run_with_input(&["nft", "-f", "-"], RULES)?;
         cluster.wait_holder(2, VIP.into(), since)?;
         narrator
             .line("n2's new firewall drops everything but SSH and HTTP(S). Both nodes are MASTER.")
     },
-    answers: &[
-        Answer {
+    diagnoses: &[
+        Diagnosis {
             node: 2,
             command: "explain WEB",
-            says: &["the firewall drops incoming adverts on eth0", "for", "nft insert rule"],
+            expected: &["the firewall drops incoming adverts on eth0", "for", "nft insert rule"],
         },
-        Answer {
+        Diagnosis {
             node: 2,
             command: "timeline",
-            says: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
+            expected: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
         },
-        Answer {
+        Diagnosis {
             node: 2,
             command: "doctor",
-            says: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
+            expected: &["the firewall drops incoming adverts on eth0", "nft insert rule"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "explain WEB",
-            says: &[
+            expected: &[
                 "two nodes are MASTER",
                 "198.51.100.2 does not receive this node's adverts",
                 "doctor",
             ],
         },
-        Answer { node: 1, command: "timeline", says: &["198.51.100.2 is MASTER too", "doctor"] },
-        Answer {
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["198.51.100.2 is MASTER too", "doctor"],
+        },
+        Diagnosis {
             node: 1,
             command: "doctor",
-            says: &[
+            expected: &[
                 "two nodes are MASTER, since",
                 "198.51.100.2 does not receive this node's adverts",
             ],
@@ -72,7 +76,7 @@ fn with_password(number: usize, priority: u8, password: &str) -> String {
     vrrp(number, priority, &lines).replace("version 3\n    advert_int 0.1", "advert_int 1")
 }
 
-const PASSWORD: &str = "auth_pass must be the same";
+const PASSWORD_ADVICE: &str = "auth_pass must be the same";
 
 pub(super) const PASSWORDS: Scenario = Scenario {
     name: "passwords",
@@ -85,15 +89,31 @@ pub(super) const PASSWORDS: Scenario = Scenario {
         cluster.wait_holder(2, VIP.into(), Duration::ZERO)?;
         narrator.line("Both nodes are MASTER.")
     },
-    answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["two nodes are MASTER, for", PASSWORD] },
-        Answer { node: 2, command: "explain WEB", says: &["two nodes are MASTER, for", PASSWORD] },
-        Answer { node: 1, command: "timeline", says: &["198.51.100.2 rejected", PASSWORD] },
-        Answer { node: 1, command: "doctor", says: &["two nodes are MASTER, since", PASSWORD] },
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "explain WEB",
+            expected: &["two nodes are MASTER, for", PASSWORD_ADVICE],
+        },
+        Diagnosis {
+            node: 2,
+            command: "explain WEB",
+            expected: &["two nodes are MASTER, for", PASSWORD_ADVICE],
+        },
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["198.51.100.2 rejected", PASSWORD_ADVICE],
+        },
+        Diagnosis {
+            node: 1,
+            command: "doctor",
+            expected: &["two nodes are MASTER, since", PASSWORD_ADVICE],
+        },
     ],
 };
 
-const OWN: &str = "a different priority";
+const PRIORITY_ADVICE: &str = "a different priority";
 
 pub(super) const PRIORITIES: Scenario = Scenario {
     name: "priorities",
@@ -111,11 +131,27 @@ pub(super) const PRIORITIES: Scenario = Scenario {
         narrator
             .line("The switch lost some packets. n2 is now MASTER because its address is higher.")
     },
-    answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["has the same priority 100", OWN] },
-        Answer { node: 2, command: "explain WEB", says: &["has the same priority 100", OWN] },
-        Answer { node: 1, command: "timeline", says: &["has the same priority 100", OWN] },
-        Answer { node: 1, command: "doctor", says: &["has the same priority 100", OWN] },
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "explain WEB",
+            expected: &["has the same priority 100", PRIORITY_ADVICE],
+        },
+        Diagnosis {
+            node: 2,
+            command: "explain WEB",
+            expected: &["has the same priority 100", PRIORITY_ADVICE],
+        },
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["has the same priority 100", PRIORITY_ADVICE],
+        },
+        Diagnosis {
+            node: 1,
+            command: "doctor",
+            expected: &["has the same priority 100", PRIORITY_ADVICE],
+        },
     ],
 };
 
@@ -130,12 +166,16 @@ pub(super) const ADDRESS: Scenario = Scenario {
     about: "n1 is MASTER. A program there removes all addresses that it did not set.",
     build: healthy,
     play: |cluster, narrator| {
-        cluster.lab().node(1).feed(&["sh", "-c", MANAGER], "")?;
+        cluster.lab().node(1).run_with_input(&["sh", "-c", MANAGER], "")?;
         narrator.line(&format!("{VIP} was removed from n1 six times."))
     },
-    answers: &[
-        Answer { node: 1, command: "explain WEB", says: &["removed by ip", "for", "6 times"] },
-        Answer { node: 1, command: "timeline", says: &["removed by ip", "6 times within"] },
-        Answer { node: 1, command: "doctor", says: &["removed by ip", "since", "6 times"] },
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "explain WEB",
+            expected: &["removed by ip", "for", "6 times"],
+        },
+        Diagnosis { node: 1, command: "timeline", expected: &["removed by ip", "6 times within"] },
+        Diagnosis { node: 1, command: "doctor", expected: &["removed by ip", "since", "6 times"] },
     ],
 };

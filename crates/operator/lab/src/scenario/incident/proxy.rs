@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{Answer, Scenario};
+use super::{Diagnosis, Scenario};
 use crate::cluster::Cluster;
 use crate::subject::Subject;
 use crate::visitor::Browser;
@@ -47,21 +47,21 @@ fn pair(subjects: [&Subject; 2], proxy: &str, server: &str) -> Result<Cluster, L
 }
 
 /// Requests some pages from n1 and checks that all requests fail.
-fn ask(cluster: &Cluster) -> Result<(), LabError> {
+fn expect_failed_requests(cluster: &Cluster) -> Result<(), LabError> {
     let pages = cluster.lab().client().run(|| {
         let mut browser = Browser::new(([198, 51, 100, 1], 80).into());
         (0..5).map(|_| browser.page()).collect::<Vec<_>>()
     });
     match pages.into_iter().find_map(Result::ok) {
         Some(page) => {
-            Err(cluster.late(&format!("the client's request fails, but it got {page:?}")))
+            Err(cluster.timeout_error(&format!("the client's request fails, but it got {page:?}")))
         }
         None => Ok(()),
     }
 }
 
 /// Clients that send requests until the lab stops.
-const GO_ON: &str = "for i in 1 2 3 4; do
+const REQUEST_LOOP: &str = "for i in 1 2 3 4; do
     while :; do curl -s -m 2 http://198.51.100.1/; done >/dev/null 2>&1 </dev/null &
 done";
 
@@ -74,35 +74,35 @@ pub(super) const SLOW: Scenario = Scenario {
         pair(subjects, PROXY, &busy)
     },
     play: |cluster, narrator| {
-        ask(cluster)?;
-        cluster.lab().client().feed(&["sh", "-c", GO_ON], "")?;
+        expect_failed_requests(cluster)?;
+        cluster.lab().client().run_with_input(&["sh", "-c", REQUEST_LOOP], "")?;
         narrator.line("Clients get status 504.")
     },
-    answers: &[
-        Answer {
+    diagnoses: &[
+        Diagnosis {
             node: 1,
             command: "timeline",
-            says: &["failed with a 5xx status", "did not respond in time", "slow queries"],
+            expected: &["failed with a 5xx status", "did not respond in time", "slow queries"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "explain app/web1",
-            says: &["did not respond in time", "504", "slow queries"],
+            expected: &["did not respond in time", "504", "slow queries"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "explain app",
-            says: &["web1", "did not respond in time", "slow queries"],
+            expected: &["web1", "did not respond in time", "slow queries"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "explain sH--",
-            says: &["did not respond in time", "timeout server"],
+            expected: &["did not respond in time", "timeout server"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "doctor",
-            says: &["app/web1", "did not respond in time", "since", "slow queries"],
+            expected: &["app/web1", "did not respond in time", "since", "slow queries"],
         },
     ],
 };
@@ -118,48 +118,56 @@ pub(super) const CERTIFICATES: Scenario = Scenario {
         let client = cluster.lab().client();
         client.write("/run/ca.pem", EXPIRED)?;
         for _ in 0..4 {
-            client.told(&["curl", "-sS", "--cacert", "/run/ca.pem", "https://198.51.100.1/"])?;
+            client.output(&["curl", "-sS", "--cacert", "/run/ca.pem", "https://198.51.100.1/"])?;
         }
         narrator.line("Browsers refuse to connect.")
     },
-    answers: &[
-        Answer { node: 1, command: "explain web", says: &["refuse the certificate", "expired"] },
-        Answer {
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "explain web",
+            expected: &["refuse the certificate", "expired"],
+        },
+        Diagnosis {
             node: 1,
             // The proxy logged it at startup.
             command: "timeline --since 1h",
-            says: &["site.pem", "the certificate has expired", "renew it"],
+            expected: &["site.pem", "the certificate has expired", "renew it"],
         },
-        Answer { node: 1, command: "doctor", says: &["site.pem expired", "handshakes fail"] },
+        Diagnosis {
+            node: 1,
+            command: "doctor",
+            expected: &["site.pem expired", "handshakes fail"],
+        },
     ],
 };
 
-pub(super) const BEHIND: Scenario = Scenario {
+pub(super) const SERVER_CERTIFICATE: Scenario = Scenario {
     name: "server-certificate",
     about: "n1 has a proxy. The certificate of the server behind it has expired.",
     build: |subjects| {
-        let judged = format!("198.51.100.2:443 ssl verify required ca-file {CERTIFICATE}");
+        let verified = format!("198.51.100.2:443 ssl verify required ca-file {CERTIFICATE}");
         let secure = format!("bind :443 ssl crt {CERTIFICATE}");
         pair(
             subjects,
-            &PROXY.replace("198.51.100.2:80", &judged),
+            &PROXY.replace("198.51.100.2:80", &verified),
             &demo::WEB.replace("bind :80", &secure),
         )
     },
     play: |cluster, narrator| {
-        ask(cluster)?;
+        expect_failed_requests(cluster)?;
         narrator.line("Clients get status 503.")
     },
-    answers: &[
-        Answer {
+    diagnoses: &[
+        Diagnosis {
             node: 1,
             command: "explain app/web1",
-            says: &["its certificate has expired", "renewed"],
+            expected: &["its certificate has expired", "renewed"],
         },
-        Answer {
+        Diagnosis {
             node: 1,
             command: "doctor",
-            says: &["app/web1", "its certificate has expired", "since", "renewed"],
+            expected: &["app/web1", "its certificate has expired", "since", "renewed"],
         },
     ],
 };
@@ -167,7 +175,7 @@ pub(super) const BEHIND: Scenario = Scenario {
 /// A limit on open files that is far too low.
 const DESCRIPTORS: usize = 64;
 
-pub(super) const FULL: Scenario = Scenario {
+pub(super) const OUT_OF_DESCRIPTORS: Scenario = Scenario {
     name: "descriptors",
     about: "n1 has a proxy with a limit of 64 open files, and many clients.",
     build: |subjects| pair(subjects, PROXY, demo::WEB),
@@ -179,45 +187,57 @@ pub(super) const FULL: Scenario = Scenario {
             let set = Command::new("prlimit").args(["--pid", &worker.to_string(), &limit]).status();
             set.map_err(|source| LabError::Io { what: "run prlimit".into(), source })?;
         }
-        crowd(cluster);
+        open_idle_connections(cluster);
         narrator.line("New clients cannot connect.")
     },
-    answers: &[
-        Answer { node: 1, command: "timeline", says: &["Too many open files", "LimitNOFILE"] },
-        Answer {
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["Too many open files", "LimitNOFILE"],
+        },
+        Diagnosis {
             node: 1,
             command: "explain web",
-            says: &["no file descriptors left", "LimitNOFILE"],
+            expected: &["no file descriptors left", "LimitNOFILE"],
         },
-        Answer { node: 1, command: "doctor", says: &["descriptors", "LimitNOFILE"] },
+        Diagnosis { node: 1, command: "doctor", expected: &["descriptors", "LimitNOFILE"] },
     ],
 };
 
-pub(super) const LIMIT: Scenario = Scenario {
+pub(super) const MAXCONN: Scenario = Scenario {
     name: "maxconn",
     about: "n1 has a proxy with a small maxconn, and many clients.",
     build: |subjects| {
         pair(subjects, &PROXY.replace("global\n", "global\n    maxconn 50\n"), demo::WEB)
     },
     play: |cluster, narrator| {
-        crowd(cluster);
+        open_idle_connections(cluster);
         narrator.line("New clients hang.")
     },
-    answers: &[
-        Answer { node: 1, command: "timeline", says: &["maxconn 50 reached", "new clients wait"] },
-        Answer { node: 1, command: "explain web", says: &["no more connections", "maxconn"] },
-        Answer { node: 1, command: "doctor", says: &["no more connections", "maxconn"] },
+    diagnoses: &[
+        Diagnosis {
+            node: 1,
+            command: "timeline",
+            expected: &["maxconn 50 reached", "new clients wait"],
+        },
+        Diagnosis {
+            node: 1,
+            command: "explain web",
+            expected: &["no more connections", "maxconn"],
+        },
+        Diagnosis { node: 1, command: "doctor", expected: &["no more connections", "maxconn"] },
     ],
 };
 
 /// Opens many connections that each send an incomplete request.
-fn crowd(cluster: &Cluster) {
+fn open_idle_connections(cluster: &Cluster) {
     cluster.lab().client().run(|| {
         for _ in 0..2 * DESCRIPTORS {
             let address = ([198, 51, 100, 1], 80).into();
-            let made = TcpStream::connect_timeout(&address, Duration::from_secs(1));
+            let connected = TcpStream::connect_timeout(&address, Duration::from_secs(1));
             // The listen backlog is full too.
-            let Ok(mut client) = made else { break };
+            let Ok(mut client) = connected else { break };
             let _ = client.write_all(b"GET / HTTP/1.1\r\n");
             // Keep the connection open until the lab stops.
             std::mem::forget(client);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use e2e::dice::Dice;
+use e2e::rng::Rng;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http_types::{HeaderMap, Request, Response};
@@ -15,12 +15,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::http2::assert_no_failures;
 use crate::http2::case::Case;
-use crate::http2::judge;
 use crate::http2::subject::Subject;
 
 pub(crate) const CASES: &[Case] =
-    &[case!(what_strangers_say_to_each_other_arrives_unchanged).standfast_only()];
+    &[case!(messages_between_third_party_peers_arrive_unchanged).standfast_only()];
 
 const CONFIG: &str = "
 defaults
@@ -42,47 +42,47 @@ pub(crate) type Failures = Arc<Mutex<Vec<String>>>;
 
 /// One direction of a stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Way {
+pub(crate) struct Direction {
     pub(crate) size: usize,
     /// The number of bytes per write.
     pub(crate) step: usize,
     pub(crate) trailers: bool,
     /// The stream is reset after this many bytes.
-    pub(crate) breaks: Option<usize>,
+    pub(crate) reset_after: Option<usize>,
 }
 
 /// The behaviour of one stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) id: u64,
-    pub(crate) up: Way,
-    pub(crate) down: Way,
+    pub(crate) up: Direction,
+    pub(crate) down: Direction,
     pub(crate) interim: usize,
     /// The response starts before the whole request has been read.
     early: bool,
 }
 
-impl Way {
-    fn new(dice: &mut Dice, breaks: bool) -> Self {
-        let size = match dice.below(4) {
+impl Direction {
+    fn new(rng: &mut Rng, is_reset: bool) -> Self {
+        let size = match rng.below(4) {
             0 => 0,
-            1 => dice.below(100),
-            2 => dice.below(20_000),
-            _ => dice.below(300_000),
+            1 => rng.below(100),
+            2 => rng.below(20_000),
+            _ => rng.below(300_000),
         };
-        let breaks = breaks.then(|| dice.below(size + 1));
-        Self { size, step: 1 + dice.below(40_000), trailers: dice.below(3) == 0, breaks }
+        let reset_after = is_reset.then(|| rng.below(size + 1));
+        Self { size, step: 1 + rng.below(40_000), trailers: rng.below(3) == 0, reset_after }
     }
 }
 
 impl Plan {
     pub(crate) fn new(id: u64) -> Self {
-        let mut dice = Dice::new(id);
-        let breaks = dice.below(8);
-        let up = Way::new(&mut dice, breaks == 0);
-        let down = Way::new(&mut dice, breaks == 1);
-        let interim = if dice.below(3) == 0 { 1 + dice.below(3) } else { 0 };
-        Self { id, up, down, interim, early: dice.below(2) == 0 }
+        let mut rng = Rng::new(id);
+        let roll = rng.below(8);
+        let up = Direction::new(&mut rng, roll == 0);
+        let down = Direction::new(&mut rng, roll == 1);
+        let interim = if rng.below(3) == 0 { 1 + rng.below(3) } else { 0 };
+        Self { id, up, down, interim, early: rng.below(2) == 0 }
     }
 }
 
@@ -101,26 +101,26 @@ pub(crate) fn trailers(id: u64) -> HeaderMap {
 async fn send(
     stream: &mut SendStream<Bytes>,
     id: u64,
-    way: Way,
+    direction: Direction,
     range: (usize, usize),
     ends: bool,
 ) -> Result<(), String> {
     let (mut at, end) = range;
     while at < end {
-        if way.breaks.is_some_and(|most| at >= most) {
+        if direction.reset_after.is_some_and(|most| at >= most) {
             stream.send_reset(Reason::INTERNAL_ERROR);
             return Ok(());
         }
-        stream.reserve_capacity(way.step.min(end - at));
+        stream.reserve_capacity(direction.step.min(end - at));
         while stream.capacity() == 0 {
             match poll_fn(|context| stream.poll_capacity(context)).await {
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(error.to_string()),
-                None => return Err("nobody takes it".to_owned()),
+                None => return Err("the stream is closed".to_owned()),
             }
         }
-        let next = (at + stream.capacity().min(way.step)).min(end);
-        let last = ends && next == end && !way.trailers && way.breaks.is_none();
+        let next = (at + stream.capacity().min(direction.step)).min(end);
+        let last = ends && next == end && !direction.trailers && direction.reset_after.is_none();
         stream.send_data(content(id, at, next), last).map_err(|error| error.to_string())?;
         at = next;
         if last {
@@ -128,8 +128,8 @@ async fn send(
         }
     }
     match ends {
-        true if way.breaks.is_some() => stream.send_reset(Reason::INTERNAL_ERROR),
-        true if way.trailers => {
+        true if direction.reset_after.is_some() => stream.send_reset(Reason::INTERNAL_ERROR),
+        true if direction.trailers => {
             stream.send_trailers(trailers(id)).map_err(|error| error.to_string())?;
         }
         true => stream.send_data(Bytes::new(), true).map_err(|error| error.to_string())?,
@@ -139,10 +139,11 @@ async fn send(
 }
 
 /// Reads a message and compares it with what was sent.
-async fn hear(stream: &mut RecvStream, id: u64, way: Way) -> Result<(), String> {
+async fn receive(stream: &mut RecvStream, id: u64, direction: Direction) -> Result<(), String> {
     let mut at = 0;
     while let Some(data) = stream.data().await {
-        let data = data.map_err(|error| format!("{error} after {at} of {} bytes", way.size))?;
+        let data =
+            data.map_err(|error| format!("{error} after {at} of {} bytes", direction.size))?;
         if data != content(id, at, at + data.len()) {
             return Err(format!("WRONG bytes after {at}"));
         }
@@ -150,17 +151,20 @@ async fn hear(stream: &mut RecvStream, id: u64, way: Way) -> Result<(), String> 
         let _ = stream.flow_control().release_capacity(data.len());
     }
     let end = stream.trailers().await.map_err(|error| error.to_string())?;
-    if way.breaks.is_some() {
+    if direction.reset_after.is_some() {
         return Err(format!("WRONG: ended as if it were whole, after {at} bytes"));
     }
-    let sent = way.trailers.then(|| trailers(id));
-    if at != way.size || end != sent {
-        return Err(format!("WRONG end after {at} of {} bytes: {end:?}, not {sent:?}", way.size));
+    let sent = direction.trailers.then(|| trailers(id));
+    if at != direction.size || end != sent {
+        return Err(format!(
+            "WRONG end after {at} of {} bytes: {end:?}, not {sent:?}",
+            direction.size
+        ));
     }
     Ok(())
 }
 
-async fn answer(
+async fn handle_request(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
 ) -> Result<(), String> {
@@ -179,12 +183,12 @@ async fn answer(
         send(&mut stream, id, plan.down, (0, half), false).await?;
         sending = Some(stream);
     }
-    let heard = hear(&mut body, id, plan.up).await;
+    let received = receive(&mut body, id, plan.up).await;
     let mut stream = match sending {
         Some(stream) => stream,
         None => respond.send_response(head, false).map_err(|error| error.to_string())?,
     };
-    heard?;
+    received?;
     send(&mut stream, id, plan.down, (half, plan.down.size), true).await
 }
 
@@ -199,7 +203,7 @@ pub(crate) async fn serve(listener: TcpListener, failures: Failures) {
                 let failures = Arc::clone(&failures);
                 let path = request.uri().path().to_owned();
                 tokio::spawn(async move {
-                    if let Err(why) = answer(request, respond).await
+                    if let Err(why) = handle_request(request, respond).await
                         && why.contains("WRONG")
                     {
                         failures.lock().unwrap().push(format!("the server, {path}: {why}"));
@@ -210,81 +214,86 @@ pub(crate) async fn serve(listener: TcpListener, failures: Failures) {
     }
 }
 
-async fn ask(mut client: h2::client::SendRequest<Bytes>, plan: Plan) -> Result<(), String> {
+async fn send_request(
+    mut client: h2::client::SendRequest<Bytes>,
+    plan: Plan,
+) -> Result<(), String> {
     let id = plan.id;
     let request = Request::post(format!("http://a.example/{id}")).body(()).unwrap();
     poll_fn(|context| client.poll_ready(context)).await.map_err(|error| error.to_string())?;
-    let (mut answer, mut stream) =
+    let (mut response, mut stream) =
         client.send_request(request, false).map_err(|error| error.to_string())?;
     let sending = send(&mut stream, id, plan.up, (0, plan.up.size), true);
-    let hearing = async {
+    let receiving = async {
         let mut interim = 0;
-        while let Some(hint) = poll_fn(|context| answer.poll_informational(context)).await {
+        while let Some(hint) = poll_fn(|context| response.poll_informational(context)).await {
             let hint = hint.map_err(|error| error.to_string())?;
             interim += usize::from(hint.status() == 103);
         }
-        let answer = answer.await.map_err(|error| error.to_string())?;
-        if answer.status() == 502 && plan.down.breaks.is_some() {
-            return Err("the server broke off before its head was on its way".to_owned());
+        let response = response.await.map_err(|error| error.to_string())?;
+        if response.status() == 502 && plan.down.reset_after.is_some() {
+            return Err("the server reset the stream before its head was forwarded".to_owned());
         }
-        if answer.status() != 200 || answer.headers()["x-id"] != id.to_string() {
-            return Err(format!("WRONG head: {answer:?}"));
+        if response.status() != 200 || response.headers()["x-id"] != id.to_string() {
+            return Err(format!("WRONG head: {response:?}"));
         }
         if interim != plan.interim {
-            return Err(format!("WRONG: {interim} interim answers, not {}", plan.interim));
+            return Err(format!("WRONG: {interim} interim responses, not {}", plan.interim));
         }
-        hear(&mut answer.into_body(), id, plan.down).await
+        receive(&mut response.into_body(), id, plan.down).await
     };
-    let (sent, heard) = tokio::join!(sending, hearing);
-    let broken = plan.up.breaks.or(plan.down.breaks).is_some();
-    match sent.and(heard) {
-        Ok(()) if plan.up.breaks.is_some() => Err("WRONG: an answer to half a request".to_owned()),
+    let (sent, received) = tokio::join!(sending, receiving);
+    let broken = plan.up.reset_after.or(plan.down.reset_after).is_some();
+    match sent.and(received) {
+        Ok(()) if plan.up.reset_after.is_some() => {
+            Err("WRONG: a response to half a request".to_owned())
+        }
         Err(why) if !broken || why.contains("WRONG") => Err(why),
         _ => Ok(()),
     }
 }
 
-async fn visit(port: u16, number: u64, failures: Failures) {
-    let mut dice = Dice::new(number);
+async fn run_client(port: u16, number: u64, failures: Failures) {
+    let mut rng = Rng::new(number);
     let mut builder = h2::client::Builder::new();
     builder
-        .initial_window_size(dice.pick(&[50, 1000, 65_535, 1_000_000]))
-        .initial_connection_window_size(65_535 + dice.below(1_000_000) as u32)
-        .max_frame_size(16_384 + dice.below(100_000) as u32)
-        .header_table_size(dice.pick(&[0, 100, 4096, 65_536]));
+        .initial_window_size(rng.pick(&[50, 1000, 65_535, 1_000_000]))
+        .initial_connection_window_size(65_535 + rng.below(1_000_000) as u32)
+        .max_frame_size(16_384 + rng.below(100_000) as u32)
+        .header_table_size(rng.pick(&[0, 100, 4096, 65_536]));
     #[expect(clippy::disallowed_methods, reason = "a test may panic")]
     let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the proxy listens");
-    let (client, connection) = builder.handshake::<_, Bytes>(socket).await.expect("it speaks");
+    let (client, connection) = builder.handshake::<_, Bytes>(socket).await.expect("a handshake");
     tokio::spawn(connection);
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for stream in 0..STREAMS {
         let plan = Plan::new(number * 1000 + stream);
         let (client, failures) = (client.clone(), Arc::clone(&failures));
-        asking.spawn(async move {
-            let asked = timeout(Duration::from_secs(40), ask(client, plan)).await;
-            if let Err(why) = asked.unwrap_or_else(|_| Err("no end".to_owned())) {
+        requests.spawn(async move {
+            let result = timeout(Duration::from_secs(40), send_request(client, plan)).await;
+            if let Err(why) = result.unwrap_or_else(|_| Err("timeout".to_owned())) {
                 failures.lock().unwrap().push(format!("{why}: {plan:?}"));
             }
         });
     }
-    while asking.join_next().await.is_some() {}
+    while requests.join_next().await.is_some() {}
 }
 
-fn what_strangers_say_to_each_other_arrives_unchanged() {
+fn messages_between_third_party_peers_arrive_unchanged() {
     // HAProxy 2.6 fails: uploads on one connection wait for each other, some forever.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let failures = Failures::default();
     runtime.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("its address").port();
-        let subject = Subject::start("strangers", &CONFIG.replace("SERVER", &port.to_string()));
+        let subject = Subject::start("interop", &CONFIG.replace("SERVER", &port.to_string()));
         tokio::spawn(serve(listener, Arc::clone(&failures)));
-        let mut visiting = JoinSet::new();
+        let mut clients = JoinSet::new();
         for number in 1..=CONNECTIONS {
-            visiting.spawn(visit(subject.port, number, Arc::clone(&failures)));
+            clients.spawn(run_client(subject.port, number, Arc::clone(&failures)));
         }
-        while visiting.join_next().await.is_some() {}
+        while clients.join_next().await.is_some() {}
     });
     let failures = std::mem::take(&mut *failures.lock().unwrap());
-    judge(&failures, (CONNECTIONS * STREAMS) as usize);
+    assert_no_failures(&failures, (CONNECTIONS * STREAMS) as usize);
 }

@@ -5,7 +5,7 @@
 //! | `1:200` | stream 1 had this status and ended |
 //! | `1:200…` | the status, but no end |
 //! | `1:CANCEL` | it was reset, for this reason |
-//! | `alive` | a PING was answered |
+//! | `alive` | a PING was acknowledged |
 //! | `PROTOCOL_ERROR` | the connection ended with this reason |
 //! | `closed` | it ended without one |
 
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::http2::wire::{
-    ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, Heard, PING, Peer, RST_STREAM, frame,
+    ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, PING, Peer, RST_STREAM, Received, frame,
 };
 
 /// How long to wait for the expected result.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The names of the error codes, by value.
 const REASONS: [&str; 14] = [
@@ -39,7 +39,7 @@ const REASONS: [&str; 14] = [
 
 /// The state of the streams and the connection, as observed so far.
 #[derive(Debug, Default)]
-pub(crate) struct Story {
+pub(crate) struct Transcript {
     streams: BTreeMap<u32, (String, bool)>,
     alive: bool,
     reason: Option<u32>,
@@ -50,23 +50,23 @@ fn name(reason: u32) -> String {
     REASONS.get(reason as usize).map_or_else(|| reason.to_string(), |name| (*name).to_owned())
 }
 
-impl Story {
-    fn hear(&mut self, frame: &Frame) {
-        let (text, over) = self.streams.entry(frame.stream).or_default();
+impl Transcript {
+    fn record(&mut self, frame: &Frame) {
+        let (text, is_done) = self.streams.entry(frame.stream).or_default();
         match frame.kind {
             HEADERS => {
                 if let Some(status) = frame.field(":status") {
                     *text += &status;
                 }
-                *over |= frame.flags & END_STREAM != 0;
+                *is_done |= frame.flags & END_STREAM != 0;
             }
-            DATA => *over |= frame.flags & END_STREAM != 0,
+            DATA => *is_done |= frame.flags & END_STREAM != 0,
             RST_STREAM => {
                 if !text.is_empty() {
                     text.push('+');
                 }
                 *text += &name(frame.number(0));
-                *over = true;
+                *is_done = true;
             }
             PING if frame.flags & ACK != 0 => self.alive = true,
             GOAWAY => self.reason = Some(frame.number(4)).filter(|reason| *reason > 0),
@@ -75,13 +75,13 @@ impl Story {
     }
 
     /// The summary, in the notation above.
-    pub(crate) fn tell(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         if let Some(reason) = self.reason {
             return name(reason) + if self.closed { "" } else { "…" };
         }
         let mut words = Vec::new();
-        for (id, (text, over)) in self.streams.iter().filter(|(_, (text, _))| !text.is_empty()) {
-            words.push(format!("{id}:{text}{}", if *over { "" } else { "…" }));
+        for (id, (text, is_done)) in self.streams.iter().filter(|(_, (text, _))| !text.is_empty()) {
+            words.push(format!("{id}:{text}{}", if *is_done { "" } else { "…" }));
         }
         if self.closed || self.alive {
             words.push(if self.closed { "closed" } else { "alive" }.to_owned());
@@ -91,32 +91,32 @@ impl Story {
 
     /// Sends each of `parts` once the previous one has its responses. Then receives until the summary is one of
     /// `expected`, or until the timeout.
-    pub(crate) fn play(peer: &mut Peer, parts: &[&[u8]], expected: &[&str]) -> Self {
-        let mut story = Self::default();
+    pub(crate) fn run(peer: &mut Peer, parts: &[&[u8]], expected: &[&str]) -> Self {
+        let mut transcript = Self::default();
         for (at, part) in parts.iter().enumerate() {
             // In one write, so that the proxy cannot close the connection between the two.
-            peer.say(say![part, frame(PING, 0, 0, [at as u8; 8])]);
+            peer.send(bytes![part, frame(PING, 0, 0, [at as u8; 8])]);
             let last = at + 1 == parts.len();
-            story.alive = false;
-            let deadline = Instant::now() + PATIENCE;
+            transcript.alive = false;
+            let deadline = Instant::now() + TIMEOUT;
             loop {
-                let words = story.tell();
-                let over = match last {
+                let words = transcript.summary();
+                let is_done = match last {
                     true => expected.contains(&&*words),
                     false => {
                         words.ends_with("alive") && words.contains(':') && !words.contains('…')
                     }
                 };
-                if over || story.closed {
+                if is_done || transcript.closed {
                     break;
                 }
-                match peer.hear(deadline) {
-                    Heard::Frame(frame) => story.hear(&frame),
-                    Heard::Closed => story.closed = true,
-                    Heard::Nothing => break,
+                match peer.receive(deadline) {
+                    Received::Frame(frame) => transcript.record(&frame),
+                    Received::Closed => transcript.closed = true,
+                    Received::Timeout => break,
                 }
             }
         }
-        story
+        transcript
     }
 }

@@ -1,9 +1,9 @@
 //! Seeded, reproducible random numbers (SplitMix64).
 
 /// A random number generator.
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)

@@ -16,7 +16,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A value that has not changed for this long is considered stable.
-pub(crate) const REST: Duration = Duration::from_millis(600);
+pub(crate) const STABLE_PERIOD: Duration = Duration::from_millis(600);
 
 /// How long to wait for an event that must not happen: two rounds of checks at one per second.
 pub(crate) const QUIET: Duration = Duration::from_millis(2500);
@@ -26,7 +26,7 @@ pub(crate) const GLOBAL: &str =
     "global_defs {\n  script_user root\n  lvs_notify_fifo /run/fifo\n}\n";
 
 /// The program under test, its farm, and the notes of the scenario.
-pub(crate) struct Play {
+pub(crate) struct Harness {
     subject: Subject,
     fifo: Option<Fifo>,
     farm: Option<Farm>,
@@ -36,31 +36,31 @@ pub(crate) struct Play {
     expected: Option<Vec<String>>,
 }
 
-impl Play {
+impl Harness {
     pub(crate) fn new(subject: &Subject, expected: Option<&str>) -> Self {
         let expected = expected.map(|text| text.lines().map(str::to_owned).collect());
         Self { subject: subject.clone(), fifo: None, farm: None, notes: Vec::new(), expected }
     }
 
     /// Whether the program under test is Standfast.
-    pub(crate) fn standfast(&self) -> bool {
+    pub(crate) fn is_standfast(&self) -> bool {
         self.subject.is_standfast()
     }
 
     /// Builds a director without other machines.
     pub(crate) fn director_only(&mut self) {
-        self.equip(Farm::director_only().expect("a director"));
+        self.set_farm(Farm::director_only().expect("a director"));
     }
 
     /// Builds a farm with `reals` real servers.
     pub(crate) fn build(&mut self, reals: usize) {
-        self.equip(Farm::build(reals).expect("a farm"));
+        self.set_farm(Farm::build(reals).expect("a farm"));
     }
 
-    fn equip(&mut self, farm: Farm) {
+    fn set_farm(&mut self, farm: Farm) {
         self.fifo = Some(Fifo::make(farm.director(), "/run/fifo"));
         farm.director()
-            .write("/run/tell.sh", "#!/bin/sh\necho \"$*\" >> /run/told\n")
+            .write("/run/notify.sh", "#!/bin/sh\necho \"$*\" >> /run/notified\n")
             .expect("a script");
         self.farm = Some(farm);
     }
@@ -107,7 +107,7 @@ impl Play {
     pub(crate) fn kill_balancer(&self) -> i32 {
         let victim = self.balancer();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(victim), Signal::SIGKILL).expect("kill");
-        self.until("a successor", || {
+        self.until("a new balancer process", || {
             let roles = self.farm().daemon().roles();
             roles.into_iter().find(|pid| *pid != victim)
         })
@@ -129,10 +129,10 @@ impl Play {
         let (mut seen, mut last) = (None, Vec::new());
         eventually(&format!("the table has {what}"), LIMIT, || {
             // Running ipvsadm is slow here, so do it only when `/proc` shows a change.
-            let glimpse = self.farm().glimpse();
-            if seen.as_ref() != Some(&glimpse) {
+            let snapshot = self.farm().table_snapshot();
+            if seen.as_ref() != Some(&snapshot) {
                 last = self.table();
-                seen = Some(glimpse);
+                seen = Some(snapshot);
                 if wanted(&last) {
                     return Ok(last.clone());
                 }
@@ -143,13 +143,13 @@ impl Play {
 
     /// Waits until the table has a line with `text`.
     #[track_caller]
-    pub(crate) fn has(&self, text: &str) {
+    pub(crate) fn wait_for_entry(&self, text: &str) {
         self.table_until(text, |lines| lines.iter().any(|line| line.contains(text)));
     }
 
     /// Waits until the table has no line with `text`.
     #[track_caller]
-    pub(crate) fn has_no(&self, text: &str) {
+    pub(crate) fn wait_for_no_entry(&self, text: &str) {
         let none = |lines: &[String]| !lines.iter().any(|line| line.contains(text));
         self.table_until(&format!("no {text}"), none);
     }
@@ -162,12 +162,12 @@ impl Play {
 
     /// Waits until the FIFO has received `count` lines that contain `text` since the start.
     #[track_caller]
-    pub(crate) fn told(&self, text: &str, count: usize) {
+    pub(crate) fn wait_for_fifo(&self, text: &str, count: usize) {
         let lines = &self.fifo.as_ref().expect("built").lines;
         let found = lines.wait(LIMIT, |all| {
             (all.iter().filter(|line| line.contains(text)).count() >= count).then_some(())
         });
-        assert!(found.is_some(), "the FIFO told {:?}, not {count} x {text}", lines.entries());
+        assert!(found.is_some(), "the FIFO received {:?}, not {count} x {text}", lines.entries());
     }
 
     /// All lines of the FIFO so far.
@@ -177,7 +177,7 @@ impl Play {
 
     /// The arguments of all notify script calls so far.
     pub(crate) fn scripts(&self) -> Vec<String> {
-        self.farm().director().read("/run/told").lines().map(str::to_owned).collect()
+        self.farm().director().read("/run/notified").lines().map(str::to_owned).collect()
     }
 
     /// The calls after the first `skip`, sorted because scripts run concurrently.
@@ -188,22 +188,22 @@ impl Play {
     }
 
     /// The calls of notify scripts once there are `count` of them, or after a timeout.
-    pub(crate) fn called_about(&self, count: usize) -> Vec<String> {
+    pub(crate) fn wait_for_scripts(&self, count: usize) -> Vec<String> {
         let _ = wait_for("the scripts are called", LIMIT / 10, || self.scripts().len() >= count);
         self.scripts()
     }
 
     /// The result of `probe` once it has not changed for a while.
-    pub(crate) fn rest<R: PartialEq>(&self, look: impl Fn(&Self) -> R) -> R {
-        self.rest_for(REST, look)
+    pub(crate) fn wait_stable<R: PartialEq>(&self, probe: impl Fn(&Self) -> R) -> R {
+        self.wait_stable_for(STABLE_PERIOD, probe)
     }
 
-    fn rest_for<R: PartialEq>(&self, rest: Duration, look: impl Fn(&Self) -> R) -> R {
-        let (mut last, mut since) = (look(self), Instant::now());
+    fn wait_stable_for<R: PartialEq>(&self, period: Duration, probe: impl Fn(&Self) -> R) -> R {
+        let (mut last, mut since) = (probe(self), Instant::now());
         let deadline = Instant::now() + LIMIT;
-        while since.elapsed() < rest && Instant::now() < deadline {
+        while since.elapsed() < period && Instant::now() < deadline {
             thread::sleep(PAUSE);
-            let now = look(self);
+            let now = probe(self);
             if now != last {
                 (last, since) = (now, Instant::now());
             }
@@ -213,13 +213,13 @@ impl Play {
 
     /// Waits for a line of the log that contains `text`.
     #[track_caller]
-    pub(crate) fn log(&self, text: &str) {
+    pub(crate) fn wait_for_log(&self, text: &str) {
         let found = self.farm().daemon().wait_line(text, Duration::ZERO, LIMIT);
         assert!(found.is_some(), "never logged {text:?}");
     }
 
     /// The log lines that contain one of `words`, each starting at that word.
-    pub(crate) fn log_of(&self, words: &[&str]) -> Vec<String> {
+    pub(crate) fn log_lines(&self, words: &[&str]) -> Vec<String> {
         let log = self.farm().daemon().log();
         let cut = |line: &str| {
             words.iter().filter_map(|word| line.find(word)).min().map(|at| line[at..].to_owned())
@@ -239,26 +239,26 @@ impl Play {
         self.run(&format!("/run/lab/standfast {words}"))
     }
 
-    /// As [`Play::command`], for a command that may fail.
+    /// As [`Harness::command`], for a command that may fail.
     pub(crate) fn try_command(&self, words: &str) -> Option<String> {
         self.farm().director().command(&format!("/run/lab/standfast {words}")).ok()
     }
 
     /// Waits long enough for an unwanted event to show.
-    pub(crate) fn quiet(&self) {
+    pub(crate) fn wait_quiet_period(&self) {
         thread::sleep(QUIET);
     }
 
     /// Notes a line of text on which both programs must agree.
-    pub(crate) fn note(&mut self, fact: impl Into<String>) {
-        self.notes.extend(fact.into().lines().map(|line| line.trim_end().to_owned()));
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        self.notes.extend(text.into().lines().map(|line| line.trim_end().to_owned()));
     }
 
     /// Notes several lines under a title.
-    pub(crate) fn note_all(&mut self, title: &str, facts: impl IntoIterator<Item = String>) {
+    pub(crate) fn note_all(&mut self, title: &str, lines: impl IntoIterator<Item = String>) {
         self.note(format!("{title}:"));
-        for fact in facts {
-            self.note(format!("  {fact}"));
+        for text in lines {
+            self.note(format!("  {text}"));
         }
     }
 
@@ -268,23 +268,23 @@ impl Play {
     pub(crate) fn note_settled(
         &mut self,
         title: &str,
-        look: impl Fn(&Self) -> Vec<String>,
+        probe: impl Fn(&Self) -> Vec<String>,
     ) -> usize {
-        let facts = match &self.expected {
-            None => self.rest_for(QUIET, &look),
+        let lines = match &self.expected {
+            None => self.wait_stable_for(QUIET, &probe),
             // After the first difference the scenario has failed, so do not wait.
-            Some(expected) if !expected.starts_with(&self.notes) => look(self),
+            Some(expected) if !expected.starts_with(&self.notes) => probe(self),
             Some(expected) => {
                 let below_title = expected.iter().skip(self.notes.len() + 1);
                 let wanted = below_title.map_while(|line| line.strip_prefix("  "));
                 let is_wanted =
-                    |facts: &Vec<String>| facts.iter().map(|it| it.trim_end()).eq(wanted.clone());
-                wait_for("the expected result", LIMIT / 3, || Some(look(self)).filter(is_wanted))
-                    .unwrap_or_else(|_| look(self))
+                    |lines: &Vec<String>| lines.iter().map(|it| it.trim_end()).eq(wanted.clone());
+                wait_for("the expected result", LIMIT / 3, || Some(probe(self)).filter(is_wanted))
+                    .unwrap_or_else(|_| probe(self))
             }
         };
-        let count = facts.len();
-        self.note_all(title, facts);
+        let count = lines.len();
+        self.note_all(title, lines);
         count
     }
 
@@ -293,10 +293,10 @@ impl Play {
     }
 
     /// The notes, notifications, table and log, for a failure report.
-    pub(crate) fn story(&self) -> String {
+    pub(crate) fn diagnostics(&self) -> String {
         let Some(farm) = &self.farm else { return String::new() };
         let table = farm.table().unwrap_or_else(|error| vec![error.to_string()]);
-        let log = farm.story();
+        let log = farm.diagnostics();
         format!(
             "notes:\n{}\nFIFO: {:?}\nscripts: {:?}\ntable:\n{}\nlog:\n{log}",
             self.notes.join("\n"),

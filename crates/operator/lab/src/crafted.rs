@@ -8,7 +8,7 @@ use crate::{LabError, Namespace};
 
 /// An IPv4 advertisement to 224.0.0.18. Every field can be set to an invalid value.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct CraftedAdvert {
     /// VRRP version. 2 and 3 have the same layout except for the interval and the password.
     pub version: u8,
     /// Packet type; 1 is an advertisement.
@@ -22,12 +22,12 @@ pub struct Call {
     /// Time to live; only 255 is valid.
     pub ttl: u32,
     /// Added to the correct checksum; only 0 leaves it valid.
-    pub spoil: u16,
+    pub checksum_error: u16,
     /// How many bytes of the packet are sent; `usize::MAX` for all.
-    pub cut: usize,
+    pub max_len: usize,
 }
 
-impl Call {
+impl CraftedAdvert {
     /// A valid version 3 advertisement.
     #[must_use]
     pub fn v3(vrid: u8, priority: u8, centiseconds: u16, address: Ipv4Addr) -> Self {
@@ -39,8 +39,8 @@ impl Call {
             interval: centiseconds,
             addresses: vec![address],
             ttl: 255,
-            spoil: 0,
-            cut: usize::MAX,
+            checksum_error: 0,
+            max_len: usize::MAX,
         }
     }
 
@@ -67,9 +67,9 @@ impl Call {
         while sum > 0xffff {
             sum = (sum & 0xffff) + (sum >> 16);
         }
-        let checksum = (!(sum as u16)).wrapping_add(self.spoil);
+        let checksum = (!(sum as u16)).wrapping_add(self.checksum_error);
         pdu[6..8].copy_from_slice(&checksum.to_be_bytes());
-        pdu.truncate(self.cut);
+        pdu.truncate(self.max_len);
         pdu
     }
 }
@@ -78,13 +78,13 @@ impl Call {
 const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 
 /// Sends `advert` `times` times without a pause from `machine`, whose address is `source`.
-pub fn call(
+pub fn send(
     machine: &Namespace,
     source: Ipv4Addr,
-    call: &Call,
+    advert: &CraftedAdvert,
     times: usize,
 ) -> Result<(), LabError> {
-    let (pdu, ttl) = (call.pdu(source), call.ttl);
+    let (pdu, ttl) = (advert.pdu(source), advert.ttl);
     machine
         .run(move || {
             let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(112)))?;

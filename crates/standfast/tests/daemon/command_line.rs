@@ -21,33 +21,33 @@ pub(crate) const TESTS: &[Test] = &[
     ("check_reads_pipes", pipes),
     ("check_finds_a_script_without_its_interpreter", interpreter),
     ("check_of_a_node_with_both_files", both_files),
-    ("check_writes_what_it_proposes", fix),
+    ("check_applies_suggested_fixes", fix),
     ("dump_files", dump_files),
     ("dump_files_of_an_instance", instance_dump),
     ("the_configuration_in_the_log", dump_conf),
-    ("status_explain_events", questions),
-    ("the_log_tells_that_a_tracked_file_holds_no_number", word_in_a_file),
+    ("status_explain_events", queries),
+    ("tracked_file_without_a_number_is_logged", word_in_a_file),
     ("the_name_of_another_socket_does_not_prevent_a_reload", odd_socket),
     ("commands_name_the_remedy_for_a_deleted_socket", deleted_socket),
-    ("status_tells_that_the_port_of_bfd_is_taken", taken_port),
+    ("status_reports_that_the_bfd_port_is_in_use", taken_port),
     ("handover_and_back", handover),
-    ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
+    ("a_handover_to_a_node_whose_check_fails_warns", handover_to_failing_node),
     ("a_handover_fails_if_a_member_of_the_group_has_no_successor", partial_handover),
-    ("two_masters_are_told", two_masters),
-    ("nobody_to_ask", nobody),
-    ("a_log_line_of_another_format_is_no_name", other_format),
+    ("two_masters_are_reported", two_masters),
+    ("status_without_a_daemon_fails", no_daemon),
+    ("explain_handles_log_lines_in_other_formats", other_format),
 ];
 
 fn version_and_help(stage: &mut Stage) {
     for option in ["-v", "--version"] {
         let output = stage.run("keepalived", &[option]);
         assert_eq!(output.status.code(), Some(0));
-        let answer = text(&output.stderr);
+        let banner = text(&output.stderr);
         // Exporters and configuration management parse the second word of the first line.
-        let version = answer.split(' ').nth(1).expect("words");
-        assert!(version.starts_with("v2.") && version.split('.').count() == 3, "{answer}");
-        assert!(answer.contains("Standfast v") && answer.ends_with('\n'), "{answer}");
-        assert!(answer.contains(" --enable-json ") && answer.contains(" JSON "), "{answer}");
+        let version = banner.split(' ').nth(1).expect("words");
+        assert!(version.starts_with("v2.") && version.split('.').count() == 3, "{banner}");
+        assert!(banner.contains("Standfast v") && banner.ends_with('\n'), "{banner}");
+        assert!(banner.contains(" --enable-json ") && banner.contains(" JSON "), "{banner}");
     }
     for (name, words) in [
         ("keepalived", &["--help"][..]),
@@ -101,9 +101,12 @@ fn latin_argument(stage: &mut Stage) {
                 .output()
         });
         let output = output.expect("a process");
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{name}: {said}");
-        assert!(said.contains("/run/caf") && said.contains("is not UTF-8"), "{name}: {said}");
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{name}: {printed}");
+        assert!(
+            printed.contains("/run/caf") && printed.contains("is not UTF-8"),
+            "{name}: {printed}"
+        );
     }
 }
 
@@ -125,10 +128,10 @@ fn config_test(stage: &mut Stage) {
     for (config, status) in cases {
         stage.write(CONFIG_PATH, config);
         let output = stage.run("keepalived", &["-t", "-f", CONFIG_PATH]);
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{config}\n{said}");
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{config}\n{printed}");
         if status != 0 {
-            assert!(said.contains("Line"), "{said}");
+            assert!(printed.contains("Line"), "{printed}");
         }
         let output = stage.run("keepalived", &["-t/run/log", "-f", CONFIG_PATH]);
         assert_eq!(output.status.code(), Some(status));
@@ -188,10 +191,10 @@ fn check(stage: &mut Stage) {
     for (words, status, part) in cases {
         let words: Vec<&str> = ["check"].into_iter().chain(words.iter().copied()).collect();
         let output = stage.run("standfast", &words);
-        let said = text(&output.stdout);
-        assert_eq!(output.status.code(), Some(status), "{words:?}\n{said}");
-        assert!(said.contains(part), "{words:?}\n{said}");
-        for line in said.lines() {
+        let printed = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(status), "{words:?}\n{printed}");
+        assert!(printed.contains(part), "{words:?}\n{printed}");
+        for line in printed.lines() {
             assert!(line.chars().count() <= 80, "{line}");
         }
     }
@@ -213,39 +216,40 @@ fn check(stage: &mut Stage) {
 /// The output of a shell command on n1, with our programs in its PATH.
 fn shell(stage: &Stage, line: &str, input: &str) -> String {
     let line = format!("PATH=$PATH:/run/lab; cd /run; {line}");
-    stage.lab.node(1).feed(&["bash", "-c", &line], input).expect("a shell")
+    stage.lab.node(1).run_with_input(&["bash", "-c", &line], input).expect("a shell")
 }
 
 fn interpreter(stage: &mut Stage) {
     let script = "vrrp_script chk {\n script /run/chk\n user root\n}\n";
     let tracking = CONFIG.replacen("{\n", "{\n track_script {\n chk\n }\n", 1);
     stage.write("/run/a.conf", &format!("{script}{tracking}"));
-    let said = |text| shell(stage, "cat > chk; chmod +x chk; standfast check a.conf || true", text);
-    let windows = said("#!/bin/sh\r\nexit 0\r\n");
+    let output =
+        |text| shell(stage, "cat > chk; chmod +x chk; standfast check a.conf || true", text);
+    let windows = output("#!/bin/sh\r\nexit 0\r\n");
     assert!(windows.contains("/run/chk needs /bin/sh\\r, which does not exist"), "{windows}");
-    assert!(said("#! /usr/bin/nothing -e\n").contains("SF0710"));
-    assert!(!said("#! /bin/sh -e\n").contains("SF0710"));
-    let late = said("# a check\n#!/bin/bash\n[[ -d /etc ]]\n");
+    assert!(output("#! /usr/bin/nothing -e\n").contains("SF0710"));
+    assert!(!output("#! /bin/sh -e\n").contains("SF0710"));
+    let late = output("# a check\n#!/bin/bash\n[[ -d /etc ]]\n");
     assert!(late.contains("warning[SF0710]: /run/chk does not start with `#!`"), "{late}");
     let program = shell(stage, "cp /bin/true chk; standfast check a.conf || true", "");
     assert!(!program.contains("SF0710"), "{program}");
     // A user who switches programs without running `check` gets the warning in the log, once per file.
-    shell(stage, "echo true > told; chmod +x told", "");
-    let notify = "{\n notify /run/told root\n notify_stop /run/told root\n";
+    shell(stage, "echo true > plain; chmod +x plain", "");
+    let notify = "{\n notify /run/plain root\n notify_stop /run/plain root\n";
     stage.start(&format!("{script}{}", tracking.replacen("{\n", notify, 1)));
-    stage.wait_line("/run/told does not start with `#!`");
+    stage.wait_line("/run/plain does not start with `#!`");
     assert_eq!(stage.lines("does not start with"), 1);
 }
 
 fn pipes(stage: &mut Stage) {
     stage.write("/run/a.conf", CONFIG);
     let bad = CONFIG.replace("priority", "prioritty");
-    let said = shell(stage, "standfast check - && echo fine", CONFIG);
-    assert!(said.contains("<stdin>: ") && said.ends_with("fine\n"), "{said}");
-    let said = shell(stage, "standfast check - || echo $?", &bad);
-    assert!(said.contains("--> <stdin>:") && said.ends_with("2\n"), "{said}");
-    let said = shell(stage, "standfast check --pair a.conf <(sed s/200/150/ a.conf)", "");
-    assert!(said.contains("together: no conflicts"), "{said}");
+    let output = shell(stage, "standfast check - && echo fine", CONFIG);
+    assert!(output.contains("<stdin>: ") && output.ends_with("fine\n"), "{output}");
+    let output = shell(stage, "standfast check - || echo $?", &bad);
+    assert!(output.contains("--> <stdin>:") && output.ends_with("2\n"), "{output}");
+    let output = shell(stage, "standfast check --pair a.conf <(sed s/200/150/ a.conf)", "");
+    assert!(output.contains("together: no conflicts"), "{output}");
 }
 
 fn both_files(stage: &mut Stage) {
@@ -253,13 +257,13 @@ fn both_files(stage: &mut Stage) {
                  listen db\n bind 198.51.100.77:3030\n server a 198.51.100.1:3306 check\n";
     stage.write("/run/n1/keepalived.conf", CONFIG);
     stage.write("/run/n1/haproxy.cfg", proxy);
-    let said = text(&stage.run("standfast", &["check", "n1"]).stdout);
-    assert!(said.contains("warning[ST0102]"), "{said}");
+    let output = text(&stage.run("standfast", &["check", "n1"]).stdout);
+    assert!(output.contains("warning[ST0102]"), "{output}");
     let virtual_ip = VIP.to_string();
     stage.write("/run/n1/haproxy.cfg", &proxy.replace("198.51.100.77", &virtual_ip));
     for words in [&["check", "n1"][..], &["check", "n1/haproxy.cfg"]] {
-        let said = text(&stage.run("standfast", words).stdout);
-        assert!(!said.contains("no interface has") && !said.contains("ST0102"), "{said}");
+        let output = text(&stage.run("standfast", words).stdout);
+        assert!(!output.contains("no interface has") && !output.contains("ST0102"), "{output}");
     }
     assert!(text(&stage.run("standfast", &["explain", "ST0102"]).stdout).contains("bind-nowhere"));
 }
@@ -322,7 +326,7 @@ fn word_in_a_file(stage: &mut Stage) {
     stage.wait_line("track_file f: /run/maintenance: the file does not contain a number");
 }
 
-fn questions(stage: &mut Stage) {
+fn queries(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.wait_line("Entering MASTER STATE");
     let status = stage.run("standfast", &["status"]);
@@ -332,7 +336,7 @@ fn questions(stage: &mut Stage) {
     for line in text(&status.stdout).lines().chain(text(&explained.stdout).lines()) {
         assert!(line.chars().count() <= 100, "{line}");
     }
-    assert_eq!(stage.ask(&["explain", "A"])["name"], "A");
+    assert_eq!(stage.query(&["explain", "A"])["name"], "A");
     let by_address = stage.run("standfast", &["explain", "198.51.100.100:80"]);
     assert!(text(&by_address.stdout).starts_with("A is MASTER"), "{}", text(&by_address.stderr));
     let unknown = stage.run("standfast", &["explain", "B"]);
@@ -354,23 +358,29 @@ fn handover(stage: &mut Stage) {
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
     assert_eq!(output.status.code(), Some(1));
-    let told = text(&output.stderr);
-    assert!(told.contains("no node took over within") && told.contains("A stays MASTER"), "{told}");
+    let printed = text(&output.stderr);
+    assert!(
+        printed.contains("no node took over within") && printed.contains("A stays MASTER"),
+        "{printed}"
+    );
     stage.wait_line("handover failed");
     assert_eq!(stage.removals(), 0);
     // A sync group's name selects its members.
-    let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
-    assert!(told.contains("A stays MASTER"), "{told}");
-    let told = text(&stage.run("standfast", &["explain", "G"]).stdout);
-    assert!(told.starts_with("G is MASTER: a sync group of A\n\nA is MASTER since"), "{told}");
+    let printed = text(&stage.run("standfast", &["handover", "G"]).stderr);
+    assert!(printed.contains("A stays MASTER"), "{printed}");
+    let printed = text(&stage.run("standfast", &["explain", "G"]).stdout);
+    assert!(
+        printed.starts_with("G is MASTER: a sync group of A\n\nA is MASTER since"),
+        "{printed}"
+    );
 
     stage.start_second(&slow.replace("200", "100"));
     // The second node is certainly BACKUP once it has received an advert.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let told = text(&output.stdout);
-    assert!(told.contains(" took over after ") && told.ends_with("s\n"), "{told}");
+    let printed = text(&output.stdout);
+    assert!(printed.contains(" took over after ") && printed.ends_with("s\n"), "{printed}");
     stage.wait_no_vip();
     assert!(stage.lab.holds(2, VIP), "there is a gap");
     assert_eq!(text(&stage.run("standfast", &["handover", "A"]).stdout), "A is handed over\n");
@@ -378,18 +388,18 @@ fn handover(stage: &mut Stage) {
     let output = stage.run("standfast", &["handover", "A", "--undo"]);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let back = stage.lab.wait_address(1, VIP, true, since, LIMIT);
-    assert!(back.is_some(), "it does not take part again");
+    assert!(back.is_some(), "the node has not rejoined the election");
     assert_eq!(text(&output.stdout), "A has rejoined the election\n");
     let again = stage.run("standfast", &["handover", "A", "--undo"]);
     assert!(again.status.success(), "{}", text(&again.stderr));
     assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
     stage.wait_line("command: undo the handover of A");
-    assert_eq!(stage.lines("command: A takes part"), 0, "an order is told as its result");
+    assert_eq!(stage.lines("command: A takes part"), 0, "a command is logged as its result");
     let output = stage.run("standfast", &["handover", "B"]);
     assert_eq!(output.status.code(), Some(1));
 }
 
-fn doubtful_handover(stage: &mut Stage) {
+fn handover_to_failing_node(stage: &mut Stage) {
     let slow = slow_config();
     let config = |priority: &str, check: &str| {
         let tracks = format!("track_script {{\n c\n }}\n priority {priority}");
@@ -409,9 +419,13 @@ fn doubtful_handover(stage: &mut Stage) {
         let result = stage.lab.daemon(2).wait_line("VRRP_Script(c)", Duration::ZERO, LIMIT);
         assert!(result.is_some());
         stage.wait_advert();
-        let told = text(&stage.run("standfast", &["handover", "A"]).stdout);
-        assert!(told.contains("took over"), "{told}");
-        assert_eq!(told.contains(&format!("warning: its priority is {priority}")), warns, "{told}");
+        let output = text(&stage.run("standfast", &["handover", "A"]).stdout);
+        assert!(output.contains("took over"), "{output}");
+        assert_eq!(
+            output.contains(&format!("warning: its priority is {priority}")),
+            warns,
+            "{output}"
+        );
         let since = stage.lab.now();
         stage.lab.daemon(2).signal(Signal::SIGTERM);
         assert!(stage.lab.daemon(2).wait_exit(LIMIT).is_some());
@@ -426,28 +440,30 @@ fn odd_socket(stage: &mut Stage) {
     stage.start(CONFIG);
     let name = SocketAddr::from_abstract_name(b"\xff").expect("a name");
     let _socket = stage.lab.node(1).run(move || UnixListener::bind_addr(&name)).expect("a socket");
-    let told = stage.run("standfast", &["reload", "--pid-file", "/run/keepalived.pid"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    let output = stage.run("standfast", &["reload", "--pid-file", "/run/keepalived.pid"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
 fn deleted_socket(stage: &mut Stage) {
     stage.start(CONFIG);
-    stage.ask(&["status"]);
-    std::fs::remove_dir_all(stage.lab.node(1).outside("/run/standfast")).expect("it is there");
-    let told = text(&stage.run("standfast", &["status"]).stderr);
-    assert!(told.contains("was deleted") && told.contains("kill -HUP"), "{told}");
+    stage.query(&["status"]);
+    std::fs::remove_dir_all(stage.lab.node(1).outer_path("/run/standfast"))
+        .expect("an existing file");
+    let output = text(&stage.run("standfast", &["status"]).stderr);
+    assert!(output.contains("was deleted") && output.contains("kill -HUP"), "{output}");
     stage.reload(CONFIG);
-    until("the API responds", || stage.try_ask(&["status"]));
+    until("the API responds", || stage.try_query(&["status"]));
 }
 
 fn taken_port(stage: &mut Stage) {
     let other =
         stage.lab.node(1).run(|| std::net::UdpSocket::bind("0.0.0.0:8784")).expect("a port");
     stage.start(&CONFIG.replace("advert_int 0.1", "advert_int 1\n fast_takeover on"));
-    let is_told = || text(&stage.run("standfast", &["status"]).stdout).contains("UDP port 8784");
-    assert!(is_told());
+    let is_reported =
+        || text(&stage.run("standfast", &["status"]).stdout).contains("UDP port 8784");
+    assert!(is_reported());
     drop(other);
-    until("the notice disappears", || !is_told());
+    until("the notice disappears", || !is_reported());
 }
 
 fn partial_handover(stage: &mut Stage) {
@@ -456,8 +472,8 @@ fn partial_handover(stage: &mut Stage) {
     stage.start(&format!("{slow}{second}vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n"));
     stage.start_second(&slow.replace("200", "150"));
     stage.wait_advert();
-    let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
-    assert!(told.contains("B was released") && told.contains("--undo"), "{told}");
+    let output = text(&stage.run("standfast", &["handover", "G"]).stderr);
+    assert!(output.contains("B was released") && output.contains("--undo"), "{output}");
     let again = stage.run("standfast", &["handover", "G"]);
     assert!(!again.status.success() && text(&again.stderr).contains("B was released"), "{again:?}");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
@@ -477,14 +493,14 @@ fn two_masters(stage: &mut Stage) {
         let status = stage.run("standfast", &["status"]);
         (status.status.code() == Some(3)).then(|| text(&status.stdout))
     };
-    let told = until("the status reports two masters", split);
-    let second = told.lines().nth(1).expect("several lines");
-    assert!(second.starts_with("! A: two nodes are MASTER, for "), "{told}");
-    let words: Vec<&str> = told.split_whitespace().collect();
-    assert!(words.join(" ").contains("wrong auth_hmac code"), "{told}");
+    let output = until("the status reports two masters", split);
+    let second = output.lines().nth(1).expect("several lines");
+    assert!(second.starts_with("! A: two nodes are MASTER, for "), "{output}");
+    let words: Vec<&str> = output.split_whitespace().collect();
+    assert!(words.join(" ").contains("wrong auth_hmac code"), "{output}");
 }
 
-fn nobody(stage: &mut Stage) {
+fn no_daemon(stage: &mut Stage) {
     let output = stage.run("standfast", &["status"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("Is the daemon running"));
@@ -495,8 +511,11 @@ fn other_format(stage: &mut Stage) {
         "198.51.100.9:41230 [24/Dec/2026:06:16:16.264] web slow/s1 0/0/0/-1/1001 504 198 - - sH--",
         r#"{"client":"198.51.100.9","method":"POST","status":504,"state":"sH--"}"#,
     ] {
-        let told = text(&stage.run("standfast", &["explain", line]).stdout);
-        assert!(told.starts_with("sH--: the server did not respond in time"), "{line}: {told}");
+        let printed = text(&stage.run("standfast", &["explain", line]).stdout);
+        assert!(
+            printed.starts_with("sH--: the server did not respond in time"),
+            "{line}: {printed}"
+        );
     }
     for line in
         ["198.51.100.9 web slow/s1 504 GET /", "198.51.100.9 web slow/s1 504 sH-- GET /cD--"]
@@ -505,11 +524,11 @@ fn other_format(stage: &mut Stage) {
         assert_eq!(output.status.code(), Some(1), "{line}");
         assert!(text(&output.stderr).contains("pass only its termination state"), "{line}");
     }
-    for (asked, hint) in [
+    for (argument, hint) in [
         ("503", "standfast tail --status 503"),
         ("Server app/web1 is DOWN, reason: Layer4 timeout", "pass only the name"),
     ] {
-        let told = text(&stage.run("standfast", &["explain", asked]).stderr);
-        assert!(told.contains(hint), "{asked}: {told}");
+        let printed = text(&stage.run("standfast", &["explain", argument]).stderr);
+        assert!(printed.contains(hint), "{argument}: {printed}");
     }
 }

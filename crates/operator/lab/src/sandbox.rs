@@ -24,7 +24,7 @@ use nix::unistd::{Uid, getegid, geteuid};
 use crate::LabError;
 
 /// The environment variable that marks the inner process.
-const MARK: &str = "STANDFAST_LAB_ENCLOSED";
+const INNER_VARIABLE: &str = "STANDFAST_LAB_ENCLOSED";
 
 /// The sandbox's own tmpfs, which hides the system's directory.
 pub(crate) const FILES: &str = "/run";
@@ -35,14 +35,14 @@ pub(crate) const FILES: &str = "/run";
 /// namespace. The program is started a second time with the same arguments. The outer process only waits for the inner
 /// one and exits with its status.
 pub fn enter() -> Result<(), LabError> {
-    enter_known_as(None)
+    enter_with_pid_file(None)
 }
 
 /// As [`enter`], and keeps the inner process's pid, as seen from outside, in `pid_file` while it runs.
 /// [`crate::interactive::join`] reads it.
-pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
-    if env::var_os(MARK).is_some() {
-        return settle();
+pub fn enter_with_pid_file(pid_file: Option<&Path>) -> Result<(), LabError> {
+    if env::var_os(INNER_VARIABLE).is_some() {
+        return set_up_inner();
     }
     let rootless = !geteuid().is_root();
     let mut flags = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID;
@@ -61,18 +61,18 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
     if let Some(name) = arguments.next() {
         inner.arg0(name);
     }
-    inner.args(arguments).env(MARK, "1");
-    let again = |source| LabError::Io { what: "re-execute the program".into(), source };
-    let mut inner = inner.spawn().map_err(again)?;
-    if let Some(path) = register {
+    inner.args(arguments).env(INNER_VARIABLE, "1");
+    let exec_failed = |source| LabError::Io { what: "re-execute the program".into(), source };
+    let mut inner = inner.spawn().map_err(exec_failed)?;
+    if let Some(path) = pid_file {
         // In /tmp another user may have created the file.
         let _ = fs::remove_file(path);
         fs::File::create_new(path)
             .and_then(|mut file| write!(file, "{}", inner.id()))
             .map_err(|source| LabError::Io { what: format!("write {}", path.display()), source })?;
     }
-    let status = inner.wait().map_err(again)?;
-    if let Some(path) = register {
+    let status = inner.wait().map_err(exec_failed)?;
+    if let Some(path) = pid_file {
         let _ = fs::remove_file(path);
     }
     process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
@@ -80,8 +80,8 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
 
 /// Whether this process is inside a sandbox.
 #[must_use]
-pub fn enclosed() -> bool {
-    env::var_os(MARK).is_some()
+pub fn is_sandboxed() -> bool {
+    env::var_os(INNER_VARIABLE).is_some()
 }
 
 /// Whether the sandbox was created without root, in which case it has only one user.
@@ -92,7 +92,7 @@ pub fn rootless() -> bool {
 
 /// Sets up the inner process: it dies with the outer one, its mounts are private, and `/proc` shows its own pid
 /// namespace.
-fn settle() -> Result<(), LabError> {
+fn set_up_inner() -> Result<(), LabError> {
     let failed = |what: &str| {
         let what = what.to_owned();
         move |errno: nix::Error| LabError::Io { what, source: errno.into() }
