@@ -9,7 +9,7 @@ use lab::packet::Packet;
 use lab::subject::Subject;
 use lab::{Lab, LabError, Plan};
 
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::table::{self, Goal, Row, Unit, median, seconds};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ fn spread() -> impl Iterator<Item = String> {
     (1..ADDRESSES).map(move |number| {
         let (link, host) = (number / each, number % each + 4);
         let network = if link == 0 { "198.51.100" } else { "203.0.113" };
-        // The one that is advertised is among those of the first link.
+        // The advertised address is among those of the first link.
         let host = if (link, host) == (0, 100) { 4 } else { host };
         format!("{network}.{host}/32 dev eth{link}")
     })
@@ -69,7 +69,7 @@ fn single() -> impl Iterator<Item = String> {
     (1..ADDRESSES).map(|number| format!("2001:db8:0:f::{number:x}/128 dev eth0"))
 }
 
-/// All addresses but the first are not advertised, so that the packet stays small.
+/// Only the first address is advertised, so that the packet stays small.
 fn instance(first: &str, excluded: impl Iterator<Item = String>) -> String {
     let mut config = format!(
         "global_defs {{\n  vrrp_garp_master_repeat 1\n}}\nvrrp_instance A {{\n  interface eth0\n  \
@@ -87,13 +87,13 @@ const BATCH: [Row; 2] = [
     Row::new("4,999 addresses, IPv6, one link", Unit::Time, Goal::Ratio(1.0)),
 ];
 
-/// How long the addresses of a takeover take until all are in the kernel, and how long `ip -batch` needs
-/// for the same. `false`: something could not be measured.
+/// Compares the time until all addresses of a takeover are in the kernel with the time that `ip -batch` needs. Returns
+/// `false` if something could not be measured.
 pub(crate) fn batch() -> bool {
     table::head("ip -batch", "standfast");
     let rows = [
-        beside_ip("198.51.100.100/32", || spread().collect(), SPREAD, 5),
-        beside_ip("fe80::100", || single().collect(), 1, 1),
+        compare_with_ip("198.51.100.100/32", || spread().collect(), SPREAD, 5),
+        compare_with_ip("fe80::100", || single().collect(), 1, 1),
     ];
     let mut complete = true;
     for (row, result) in BATCH.iter().zip(rows) {
@@ -108,20 +108,20 @@ pub(crate) fn batch() -> bool {
     complete
 }
 
-/// The medians of `times` turns.
-fn beside_ip(
+/// The median times of `ip -batch` and of Standfast over `times` runs.
+fn compare_with_ip(
     first: &str,
     addresses: fn() -> Vec<String>,
     links: usize,
     times: usize,
 ) -> Result<(f64, f64), LabError> {
-    let subject = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
+    let subject = Subject::standfast().ok_or_else(|| LabError::Missing("standfast".to_owned()))?;
     let (mut theirs, mut ours) = (Vec::new(), Vec::new());
     for _ in 0..times {
         let lab = Lab::build(Plan { nodes: 1, links })?;
         let started = lab.now();
         let lines: String = addresses().iter().map(|it| format!("address add {it}\n")).collect();
-        lab.node(1).feed(&["ip", "-batch", "-"], &lines)?;
+        lab.node(1).run_with_input(&["ip", "-batch", "-"], &lines)?;
         theirs.push(seconds(last_address(&lab, started, ADDRESSES - 1)? - started));
         drop(lab);
 
@@ -140,15 +140,15 @@ fn takeover(subject: &Subject, config: &str, links: usize) -> Result<f64, LabErr
     let started = lab.start_with(1, subject, config, &[])?.started();
     let (first, _) = lab
         .wait_advert(1, started, LIMIT, |it| it.priority == 150)
-        .ok_or_else(|| late("n1 becomes master"))?;
+        .ok_or_else(|| timed_out("n1 becomes master"))?;
     let held = last_address(&lab, started, ADDRESSES)?;
     let announced = last_announced(&lab, started, ADDRESSES)?;
     Ok(seconds(held.max(announced).saturating_sub(first)))
 }
 
-/// When the `count`th different virtual address appeared on n1.
+/// The time at which the `count`th distinct virtual address appeared on n1.
 ///
-/// The kernel may tell of an IPv6 address twice: when it is added and when it may be used.
+/// The kernel may report an IPv6 address twice: when it is added and when it becomes usable.
 fn last_address(lab: &Lab, started: Duration, count: usize) -> Result<Duration, LabError> {
     let (mut seen, mut read) = (HashSet::new(), 0);
     lab.changes()
@@ -162,7 +162,7 @@ fn last_address(lab: &Lab, started: Duration, count: usize) -> Result<Duration, 
             }
             None
         })
-        .ok_or_else(|| late("all addresses"))
+        .ok_or_else(|| timed_out("all addresses"))
 }
 
 /// When the `count`th different address was announced by n1.
@@ -183,5 +183,5 @@ fn last_announced(lab: &Lab, started: Duration, count: usize) -> Result<Duration
             }
             None
         })
-        .ok_or_else(|| late("all announcements"))
+        .ok_or_else(|| timed_out("all announcements"))
 }

@@ -8,7 +8,7 @@ use lab::{Lab, LabError, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::outage::late;
+use crate::outage::timed_out;
 use crate::table::{median, seconds, worst};
 
 const ROUNDS: usize = 20;
@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// Version 3, RFC 9568 section 6.1, priority 100 and 1 cs: 3 × 10 ms + (256 − 100) × 10 ms / 256.
 const IDEAL: f64 = 0.03 + 156.0 * 0.01 / 256.0;
 
-/// Nothing else runs.
+/// Measures on an idle machine.
 pub(crate) fn idle(subject: &Subject) -> Result<Vec<f64>, LabError> {
     measure(subject, "")
 }
@@ -36,35 +36,35 @@ fn config(priority: u8, global: &str) -> String {
     )
 }
 
-/// Freezes the master's VRRP process; the capture in the switch tells from its last
-/// advertisement to the successor's first one.
+/// Suspends the master's VRRP process, and measures the time from its last advertisement to the successor's first in
+/// the switch's capture.
 fn measure(subject: &Subject, global: &str) -> Result<Vec<f64>, LabError> {
     let mut lab = Lab::build(Plan::default())?;
     let started = lab.now();
     lab.start_with(1, subject, &config(150, global), &[])?;
     lab.start_with(2, subject, &config(100, global), &[])?;
     advert(&lab, 1, started, "n1 becomes master")?;
-    let mut beyond = Vec::new();
+    let mut delays = Vec::new();
     for _ in 0..ROUNDS {
-        // n1 alone on the air, for a while.
-        calm(&lab)?;
+        // Wait until only n1 has advertised for a while.
+        wait_stable(&lab)?;
         let role =
-            lab.daemon(1).roles().first().copied().ok_or_else(|| late("the VRRP process"))?;
+            lab.daemon(1).roles().first().copied().ok_or_else(|| timed_out("the VRRP process"))?;
         let role = Pid::from_raw(role);
         let stopping = lab.now();
         signal(role, Signal::SIGSTOP)?;
         let taken = advert(&lab, 2, stopping, "n2 takes over")?;
         let sent = lab.adverts(1, stopping.saturating_sub(Duration::from_secs(1)));
         let last = sent.iter().map(|(at, _)| *at).rfind(|at| *at < taken);
-        let last = last.ok_or_else(|| late("an advertisement of n1"))?;
-        beyond.push(seconds(taken - last) - IDEAL);
+        let last = last.ok_or_else(|| timed_out("an advertisement of n1"))?;
+        delays.push(seconds(taken - last) - IDEAL);
         signal(role, Signal::SIGCONT)?;
     }
-    Ok(vec![median(&beyond), worst(&beyond)])
+    Ok(vec![median(&delays), worst(&delays)])
 }
 
 /// Waits until n1 has sent twenty advertisements without one of n2 between them.
-fn calm(lab: &Lab) -> Result<(), LabError> {
+fn wait_stable(lab: &Lab) -> Result<(), LabError> {
     let since = lab.now();
     lab.frames()
         .wait(LIMIT, |frames| {
@@ -74,12 +74,12 @@ fn calm(lab: &Lab) -> Result<(), LabError> {
                 .take_while(|it| it.node == "n1");
             (adverts.count() >= 20).then_some(())
         })
-        .ok_or_else(|| late("n1 is master again"))
+        .ok_or_else(|| timed_out("n1 is master again"))
 }
 
 fn advert(lab: &Lab, node: usize, since: Duration, what: &str) -> Result<Duration, LabError> {
     let found = lab.wait_advert(node, since, LIMIT, |it| it.priority != 0);
-    found.map(|(at, _)| at).ok_or_else(|| late(what))
+    found.map(|(at, _)| at).ok_or_else(|| timed_out(what))
 }
 
 fn signal(process: Pid, signal: Signal) -> Result<(), LabError> {

@@ -8,23 +8,23 @@ use lab::Namespace;
 use lab::journal::Journal;
 use nix::sys::stat::Mode;
 
-/// A FIFO that is made before the daemon starts.
+/// A FIFO that is created before the daemon starts.
 pub struct Fifo {
     /// The lines that were written to it so far.
     pub lines: Journal<String>,
-    /// Keeps the reader from an end of file until this is dropped and the daemon has closed its end.
+    /// Prevents EOF at the reader until this is dropped and the daemon has closed its end.
     _writer: File,
 }
 
 impl Fifo {
-    /// Makes the FIFO `path` on `machine`, and starts to read it.
+    /// Creates the FIFO `path` on `machine` and starts reading it.
     ///
     /// # Panics
     ///
     /// When it cannot be made or opened.
     #[must_use]
     pub fn make(machine: &Namespace, path: &str) -> Self {
-        let outside = machine.outside(path);
+        let outside = machine.outer_path(path);
         nix::unistd::mkfifo(&outside, Mode::from_bits_truncate(0o600)).expect("a FIFO");
         // Opening for both directions does not wait for a reader.
         let writer =

@@ -20,20 +20,19 @@ use crate::journal::Journal;
 use crate::packet::{Packet, parse};
 use crate::{Clock, LabError, Namespace};
 
-/// A frame on its way from a machine into the switch.
+/// A frame that a machine sent to the switch.
 #[derive(Debug, Clone)]
-pub struct Seen {
-    /// When the kernel saw it, on the laboratory's clock.
+pub struct CapturedFrame {
+    /// The kernel's timestamp, on the lab's clock.
     pub at: Duration,
     /// The machine that sent it.
     pub node: String,
-    /// The number of the link that it came from, from 0.
+    /// The index of the link that it came from, starting at 0.
     pub link: usize,
-    /// The frame.
     pub packet: Packet,
 }
 
-/// One port of the switch, as the capture knows it.
+/// A port of the switch.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
     pub(crate) index: usize,
@@ -41,31 +40,31 @@ pub(crate) struct Port {
     pub(crate) link: usize,
 }
 
-/// The running capture; ends when dropped.
+/// A running capture. It stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Capture {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// `PACKET_OUTGOING`: our own side sent it (linux/if_packet.h).
+/// `PACKET_OUTGOING`: the switch itself sent the frame (linux/if_packet.h).
 const OUTGOING: u8 = 4;
 
 impl Capture {
-    /// Starts to capture in the switch's namespace into `journal`.
+    /// Starts capturing into `journal` in the switch's namespace.
     pub(crate) fn start(
         switch: &Namespace,
         ports: Vec<Port>,
         clock: Clock,
-        journal: Journal<Seen>,
+        journal: Journal<CapturedFrame>,
     ) -> Result<Self, LabError> {
         let stop = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&stop);
+        let thread_stop = Arc::clone(&stop);
         let thread = switch
             .run(move || {
                 let socket = open()?;
                 Ok(thread::spawn(move || {
-                    while !flag.load(Ordering::Relaxed) {
+                    while !thread_stop.load(Ordering::Relaxed) {
                         receive(&socket, &ports, clock, &journal);
                     }
                 }))
@@ -92,15 +91,15 @@ fn open() -> Result<OwnedFd, Errno> {
         socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?;
     setsockopt(&socket, sockopt::ReceiveTimestampns, &true)?;
     setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))?;
-    // As much as we get: the limit applies without privileges in the first user namespace.
-    let wanted = 64 << 20;
-    if setsockopt(&socket, sockopt::RcvBufForce, &wanted).is_err() {
-        setsockopt(&socket, sockopt::RcvBuf, &wanted)?;
+    // Forcing the size needs privileges in the initial user namespace. Otherwise the system's limit applies.
+    let size = 64 << 20;
+    if setsockopt(&socket, sockopt::RcvBufForce, &size).is_err() {
+        setsockopt(&socket, sockopt::RcvBuf, &size)?;
     }
     Ok(socket)
 }
 
-fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<Seen>) {
+fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<CapturedFrame>) {
     let mut buffer = [0_u8; 2048];
     let mut control = cmsg_space!(TimeSpec);
     let mut parts = [IoSliceMut::new(&mut buffer)];
@@ -126,6 +125,6 @@ fn receive(socket: &OwnedFd, ports: &[Port], clock: Clock, journal: &Journal<See
     }
     let Some(port) = ports.iter().find(|port| port.index == from.ifindex()) else { return };
     if let Some(packet) = buffer.get(..length).and_then(parse) {
-        journal.push(Seen { at, node: port.node.clone(), link: port.link, packet });
+        journal.push(CapturedFrame { at, node: port.node.clone(), link: port.link, packet });
     }
 }

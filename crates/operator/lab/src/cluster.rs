@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::command::{Ended, Running};
+use crate::command::{CommandOutput, Running};
 use crate::daemon::Daemon;
 use crate::host::PACKAGES;
 use crate::journal::{Observation, wait_for};
@@ -14,25 +14,20 @@ use crate::subject::Subject;
 use crate::topology::binds_of;
 use crate::{Lab, LabError, Namespace, Plan, packages};
 
-/// Longer than anything should take that a scenario waits for.
+/// The timeout of every wait in a scenario.
 pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// A laboratory with hosts ([`crate::Namespace::settle`]) and what runs on them. Everything in it ends when
-/// it is dropped.
+/// A lab of hosts ([`crate::Namespace::make_host`]) and their programs. Dropping it stops everything.
 #[derive(Debug)]
 pub struct Cluster {
-    // Before the laboratory: the programs live on its machines.
+    // Dropped before the lab, because the programs run on its machines.
     programs: Vec<(usize, Daemon)>,
     lab: Lab,
 }
 
 impl Cluster {
-    /// Builds `nodes` hosts on which these subjects can run, with the packages of `tools/deps lab` if a
-    /// scenario `needs` them. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the laboratory cannot be built.
+    /// Builds `nodes` hosts that can run these subjects, with the packages of `tools/deps lab` if `needs_packages` is
+    /// set. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(
         nodes: usize,
         subjects: &[&Subject],
@@ -42,10 +37,6 @@ impl Cluster {
     }
 
     /// As [`Cluster::build`], with the unpacked packages in this folder.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::build`].
     pub fn with_packages(
         nodes: usize,
         subjects: &[&Subject],
@@ -53,27 +44,22 @@ impl Cluster {
     ) -> Result<Self, LabError> {
         let mut binds = binds_of(subjects.iter().copied());
         binds.extend(packages.map(|folder| (folder, PACKAGES.to_owned())));
-        Self::of(Plan { nodes, links: 1 }, &binds)
+        Self::from_plan(Plan { nodes, links: 1 }, &binds)
     }
 
-    /// As [`Cluster::build`], without packages, and with so many links between all hosts.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::build`].
-    pub fn wired(nodes: usize, links: usize, subjects: &[&Subject]) -> Result<Self, LabError> {
-        Self::of(Plan { nodes, links }, &binds_of(subjects.iter().copied()))
+    /// As [`Cluster::build`], without packages, and with `links` links between all hosts.
+    pub fn with_links(nodes: usize, links: usize, subjects: &[&Subject]) -> Result<Self, LabError> {
+        Self::from_plan(Plan { nodes, links }, &binds_of(subjects.iter().copied()))
     }
 
-    fn of(plan: Plan, binds: &[(PathBuf, String)]) -> Result<Self, LabError> {
+    fn from_plan(plan: Plan, binds: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let lab = Lab::build_with(plan, binds)?;
         for machine in lab.nodes().iter().chain([lab.client()]) {
-            machine.settle()?;
+            machine.make_host()?;
         }
         Ok(Self { programs: Vec::new(), lab })
     }
 
-    /// The machines, the switch, what was captured.
     #[must_use]
     pub fn lab(&self) -> &Lab {
         &self.lab
@@ -99,81 +85,63 @@ impl Cluster {
         keepalived_conf: &str,
         haproxy_cfg: &str,
     ) -> Result<(), LabError> {
-        let daemon = daemon.at_home();
+        let daemon = daemon.with_standard_config();
         // The proxy reads it too: for the virtual IPs that it may bind, and for webhooks.
         self.node(number).write(&daemon.config, keepalived_conf)?;
         self.start(number, &daemon.proxy()?, haproxy_cfg)?;
         self.start(number, &daemon, keepalived_conf).map(drop)
     }
 
-    /// Starts a program on machine `number` and waits until it serves. One that was started there by the
-    /// same name is ended first.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started, or does not serve in time.
+    /// Starts a program on machine `number` and waits until it is ready. Kills an earlier one of the same name first.
     pub fn start(
         &mut self,
         number: usize,
         subject: &Subject,
         config: &str,
     ) -> Result<&Daemon, LabError> {
-        self.programs
-            .retain(|(machine, it)| *machine != number || it.subject().called != subject.called);
+        self.programs.retain(|(machine, it)| {
+            *machine != number || it.subject().process_name != subject.process_name
+        });
         let machine = self.lab.node(number);
         let daemon = Daemon::start(machine, subject, config, None, self.lab.clock())?;
         daemon.wait_ready(machine, LIMIT)?;
         self.programs.push((number, daemon));
-        self.program(number, &subject.called)
+        self.program(number, &subject.process_name)
     }
 
-    /// Starts a program again, with its file as it stands there now.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Cluster::start`], and when it never ran there.
-    pub fn restart(&mut self, number: usize, called: &str) -> Result<&Daemon, LabError> {
-        let subject = self.program(number, called)?.subject().clone();
+    /// Restarts a program with the current content of its configuration file.
+    pub fn restart(&mut self, number: usize, process_name: &str) -> Result<&Daemon, LabError> {
+        let subject = self.program(number, process_name)?.subject().clone();
         let config = self.lab.read(number, &subject.config);
         self.start(number, &subject, &config)
     }
 
-    /// Switches machine `number` off: its cable has no carrier, and everything on it ends without a
-    /// farewell. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Powers machine `number` off: its link loses the carrier and all its processes are killed. Returns the time.
     pub fn power_off(&self, number: usize) -> Result<Duration, LabError> {
         let at = self.lab.pull(number, 0)?;
         self.lab.node(number).power_off();
         for daemon in self.on(number) {
-            daemon.wait_exit(LIMIT).ok_or_else(|| self.late(&format!("n{number} is off")))?;
+            daemon
+                .wait_exit(LIMIT)
+                .ok_or_else(|| self.timeout_error(&format!("n{number} is off")))?;
         }
-        self.lab.readdress(number)?;
+        self.lab.reset_addresses(number)?;
         Ok(at)
     }
 
-    /// Switches it on again: it starts what ran there.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something, or a program does not start.
+    /// Powers machine `number` on and restarts its programs.
     pub fn power_on(&mut self, number: usize) -> Result<(), LabError> {
         self.lab.node(number).boot()?;
         self.lab.plug(number, 0)?;
-        let programs: Vec<String> = self.on(number).map(|it| it.subject().called.clone()).collect();
-        programs.iter().try_for_each(|called| self.restart(number, called).map(drop))
+        let programs: Vec<String> =
+            self.on(number).map(|it| it.subject().process_name.clone()).collect();
+        programs.iter().try_for_each(|process_name| self.restart(number, process_name).map(drop))
     }
 
-    /// A program of machine `number`, running or ended: `keepalived`, `haproxy`.
-    ///
-    /// # Errors
-    ///
-    /// When there is none of this name.
-    pub fn program(&self, number: usize, called: &str) -> Result<&Daemon, LabError> {
-        let found = self.on(number).find(|it| it.subject().called == called);
-        found.ok_or_else(|| LabError::Gone(format!("{called} on n{number}")))
+    /// A running or exited program of machine `number`, such as `keepalived` or `haproxy`.
+    pub fn program(&self, number: usize, process_name: &str) -> Result<&Daemon, LabError> {
+        let found = self.on(number).find(|it| it.subject().process_name == process_name);
+        found.ok_or_else(|| LabError::Missing(format!("{process_name} on n{number}")))
     }
 
     /// All programs of machine `number`.
@@ -186,28 +154,26 @@ impl Cluster {
         Running::start(self, number, arguments)
     }
 
-    /// As [`Cluster::spawn`], and waits for its end.
-    pub fn run(&self, number: usize, arguments: &str) -> Result<Ended, LabError> {
-        self.spawn(number, arguments)?.end()
+    /// As [`Cluster::spawn`], but waits until the command exits.
+    pub fn run(&self, number: usize, arguments: &str) -> Result<CommandOutput, LabError> {
+        self.spawn(number, arguments)?.wait()
     }
 
     /// Waits until a program of machine `number` logs `text`, after `since`.
     pub fn wait_line(
         &self,
         number: usize,
-        called: &str,
+        process_name: &str,
         text: &str,
         since: Duration,
     ) -> Result<(), LabError> {
-        let line = self.program(number, called)?.wait_line(text, since, LIMIT);
-        line.map(drop).ok_or_else(|| self.late(&format!("{called} on n{number} logs `{text}`")))
+        let line = self.program(number, process_name)?.wait_line(text, since, LIMIT);
+        line.map(drop).ok_or_else(|| {
+            self.timeout_error(&format!("{process_name} on n{number} logs `{text}`"))
+        })
     }
 
-    /// Waits until machine `number` gets `address`, after `since`; tells when.
-    ///
-    /// # Errors
-    ///
-    /// When it does not.
+    /// Waits until machine `number` gets `address` after `since`, and returns the time.
     pub fn wait_holder(
         &self,
         number: usize,
@@ -216,7 +182,7 @@ impl Cluster {
     ) -> Result<Duration, LabError> {
         self.lab
             .wait_address(number, address, true, since, LIMIT)
-            .ok_or_else(|| self.late(&format!("n{number} gets {address}")))
+            .ok_or_else(|| self.timeout_error(&format!("n{number} gets {address}")))
     }
 
     /// [`wait_for`], at most [`LIMIT`]. The error has the logs of all programs.
@@ -226,15 +192,15 @@ impl Cluster {
         probe: impl FnMut() -> O,
     ) -> Result<O::Found, LabError> {
         wait_for(what, LIMIT, probe).map_err(|error| match error {
-            LabError::Late { what, .. } => self.late(&what),
+            LabError::Timeout { what, .. } => self.timeout_error(&what),
             other => other,
         })
     }
 
-    /// What did not happen, and what the programs said meanwhile.
+    /// A timeout error for the condition `what`, with the logs of all programs.
     #[must_use]
-    pub fn late(&self, what: &str) -> LabError {
-        LabError::Late { what: what.to_owned() + &self.logs(), limit: LIMIT }
+    pub fn timeout_error(&self, what: &str) -> LabError {
+        LabError::Timeout { what: what.to_owned() + &self.logs(), limit: LIMIT }
     }
 
     /// The last lines of each program's log.
@@ -242,8 +208,8 @@ impl Cluster {
     pub fn logs(&self) -> String {
         let mut logs = String::new();
         for (number, daemon) in &self.programs {
-            let called = &daemon.subject().called;
-            let _ = write!(logs, "\nlog of {called} on n{number}:\n{}", daemon.tail(25));
+            let process_name = &daemon.subject().process_name;
+            let _ = write!(logs, "\nlog of {process_name} on n{number}:\n{}", daemon.tail(25));
         }
         logs
     }

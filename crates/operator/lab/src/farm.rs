@@ -8,7 +8,7 @@
 //!                     r1 .11     r2 .12 …   default route: the director
 //! ```
 //!
-//! With NAT, responses go back through the director. With DR and tunnels ([`Farm::direct`]) the real
+//! With NAT, responses go back through the director. With DR and tunnels ([`Farm::enable_direct_routing`]) the real
 //! servers have the VIP themselves and respond to the client directly, over the back network.
 
 use std::fmt::Write as _;
@@ -20,65 +20,57 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::daemon::Daemon;
-use crate::enclosure::FILES;
+use crate::sandbox::FILES;
 use crate::subject::Subject;
 use crate::{Clock, LabError, Namespace};
 
-/// The address that clients talk to.
+/// The virtual IP that clients connect to.
 pub const VIP: &str = "198.51.100.100";
 
-/// The same for IPv6.
+/// The virtual IPv6 address.
 pub const VIP6: &str = "2001:db8::100";
 
-/// A farm. Everything in it ends when it is dropped.
+/// Dropping a farm stops everything in it.
 #[derive(Debug)]
 pub struct Farm {
     clock: Clock,
-    // The order of the fields is the order of destruction: what uses a machine goes first.
+    // Fields are dropped in order, so the users of a machine come before it.
     daemon: Option<Daemon>,
     director: Namespace,
-    others: Option<Others>,
+    others: Option<OtherMachines>,
     _base: TempDir,
 }
 
 #[derive(Debug)]
-struct Others {
+struct OtherMachines {
     client: Namespace,
     reals: Vec<Namespace>,
     _switch: Namespace,
 }
 
 impl Farm {
-    /// A director on its own, with nothing but a loopback interface: enough to see what becomes of a
-    /// configuration.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something or `ip` is missing.
+    /// A director alone, with only a loopback interface. That is enough to see which table a configuration produces.
     pub fn director_only() -> Result<Self, LabError> {
-        let base = home()?;
-        let director = make(base.path(), "director")?;
-        // Without any route the kernel takes every destination for a broadcast address.
+        let base = create_base_directory()?;
+        let director = create_machine(base.path(), "director")?;
+        // Without any route the kernel treats every destination as a broadcast address.
         director.command("ip link set lo up")?;
         Ok(Self { clock: Clock::start(), daemon: None, director, others: None, _base: base })
     }
 
     /// A whole farm with `count` real servers (at most 80), set up for NAT.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Farm::director_only`].
     pub fn build(count: usize) -> Result<Self, LabError> {
-        let base = home()?;
-        let make = |name: &str| make(base.path(), name);
-        let switch = make("switch")?;
-        let director = make("director")?;
-        let client = make("client")?;
+        let base = create_base_directory()?;
+        let create_machine = |name: &str| create_machine(base.path(), name);
+        let switch = create_machine("switch")?;
+        let director = create_machine("director")?;
+        let client = create_machine("client")?;
         let names = (1..=count).map(|number| format!("r{number}"));
-        let reals: Vec<Namespace> = names.map(|name| make(&name)).collect::<Result<_, _>>()?;
+        let reals: Vec<Namespace> =
+            names.map(|name| create_machine(&name)).collect::<Result<_, _>>()?;
         let machines = || [&director, &client].into_iter().chain(&reals);
         for machine in machines() {
-            settle(machine)?;
+            set_sysctls(machine)?;
         }
         let mut wiring = String::new();
         for network in ["front", "back"] {
@@ -96,7 +88,7 @@ impl Farm {
                 let _ = writeln!(wiring, "link set {port} master {network} up");
             }
         }
-        switch.feed(&["ip", "-batch", "-"], &wiring)?;
+        switch.run_with_input(&["ip", "-batch", "-"], &wiring)?;
         for (index, machine) in machines().enumerate() {
             let batch = match index {
                 0 => format!(
@@ -110,20 +102,16 @@ impl Farm {
                     interface("back", 9 + index)
                 ),
             };
-            machine.feed(&["ip", "-batch", "-"], &format!("link set lo up\n{batch}"))?;
+            machine.run_with_input(&["ip", "-batch", "-"], &format!("link set lo up\n{batch}"))?;
         }
-        let others = Some(Others { client, reals, _switch: switch });
+        let others = Some(OtherMachines { client, reals, _switch: switch });
         Ok(Self { clock: Clock::start(), daemon: None, director, others, _base: base })
     }
 
-    /// Real server `number` answers clients directly, as DR and tunnels need it: it has the VIPs
-    /// without telling anybody, and a way to the client that avoids the director. `interface`
-    /// takes them; `lo`, or the end of a tunnel.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
-    pub fn direct(&self, number: usize, interface: &str) -> Result<(), LabError> {
+    /// Makes real server `number` respond to clients directly, as DR and tunnels require. It gets the VIPs without
+    /// announcing them, and a route to the client that bypasses the director. The VIPs go on `interface`: `lo` or a
+    /// tunnel endpoint.
+    pub fn enable_direct_routing(&self, number: usize, interface: &str) -> Result<(), LabError> {
         let real = self.real(number);
         real.run(|| {
             for (name, value) in [("arp_ignore", "1"), ("arp_announce", "2"), ("rp_filter", "0")] {
@@ -139,7 +127,7 @@ impl Farm {
              addr add {VIP6}/128 dev {interface} nodad\nroute add 198.51.100.0/24 dev back\n\
              route add 2001:db8:0::/64 dev back\n",
         );
-        real.feed(&["ip", "-batch", "-"], &batch).map(drop)
+        real.run_with_input(&["ip", "-batch", "-"], &batch).map(drop)
     }
 
     /// The time since the farm was built.
@@ -148,7 +136,7 @@ impl Farm {
         self.clock.now()
     }
 
-    /// The machine that balances.
+    /// The load balancer's machine.
     #[must_use]
     pub fn director(&self) -> &Namespace {
         &self.director
@@ -174,11 +162,7 @@ impl Farm {
         &self.others().reals[number - 1]
     }
 
-    /// Starts a daemon on the director.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started; not when it ends at once, which the log tells.
+    /// Starts a daemon on the director. A daemon that exits at once is not an error.
     pub fn start(
         &mut self,
         subject: &Subject,
@@ -191,18 +175,14 @@ impl Farm {
         Ok(self.daemon.insert(daemon))
     }
 
-    /// Writes a new configuration and makes the daemon read it.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be written.
+    /// Writes a new configuration and reloads the daemon.
     pub fn reload(&self, config: &str) -> Result<(), LabError> {
         self.director.write(&self.daemon().subject().config, config)?;
         self.daemon().reload();
         Ok(())
     }
 
-    /// The daemon, running or ended.
+    /// The running or exited daemon.
     ///
     /// # Panics
     ///
@@ -214,30 +194,21 @@ impl Farm {
 
     /// The last lines of the daemon's log, for a report about a failure.
     #[must_use]
-    pub fn story(&self) -> String {
+    pub fn diagnostics(&self) -> String {
         self.daemon.as_ref().map(|daemon| daemon.tail(60)).unwrap_or_default()
     }
 
-    /// The kernel's table on the director, a line for each service and destination, sorted: what
-    /// `ipvsadm -S` tells.
-    ///
-    /// # Errors
-    ///
-    /// When `ipvsadm` fails.
+    /// The director's IPVS table as `ipvsadm -S` prints it, sorted: one line per service and destination.
     pub fn table(&self) -> Result<Vec<String>, LabError> {
         let rules = self.director.command("ipvsadm -Sn")?;
         let mut lines: Vec<String> = rules.lines().map(|line| line.trim().to_owned()).collect();
         lines.sort();
-        // The kernel may list a service twice if somebody in another namespace adds one meanwhile.
+        // The kernel may list a service twice if one is added in another namespace meanwhile.
         lines.dedup();
         Ok(lines)
     }
 
-    /// A line for each destination that has thresholds, which `ipvsadm -S` does not tell.
-    ///
-    /// # Errors
-    ///
-    /// When `ipvsadm` fails.
+    /// One line for each destination that has thresholds, which `ipvsadm -S` omits.
     pub fn thresholds(&self) -> Result<Vec<String>, LabError> {
         let listing = self.director.command("ipvsadm -Ln --thresholds")?;
         let (mut service, mut lines) = (String::new(), Vec::new());
@@ -258,10 +229,10 @@ impl Farm {
         Ok(lines)
     }
 
-    /// The kernel's table as `/proc/net/ip_vs` has it, without the counts of connections: cheap,
-    /// and equal as long as nothing changes.
+    /// The table in `/proc/net/ip_vs`, without the connection counts. It is cheap to read, and changes only when the
+    /// table does.
     #[must_use]
-    pub fn glimpse(&self) -> Vec<String> {
+    pub fn table_snapshot(&self) -> Vec<String> {
         let text = self.director.run(|| read_in_pages("/proc/thread-self/net/ip_vs"));
         let line = |line: &str| {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -273,14 +244,14 @@ impl Farm {
         text.unwrap_or_default().lines().skip(3).map(line).collect()
     }
 
-    fn others(&self) -> &Others {
+    fn others(&self) -> &OtherMachines {
         self.others.as_ref().expect("a farm with more than a director")
     }
 }
 
-/// Reads in portions as large as can be, which is a page. The kernel counts services of all
-/// namespaces when it goes on, and those of this one when it begins again (Linux 6.1): where
-/// another namespace has services too, `net/ip_vs` lacks lines behind the first page.
+/// Reads with the largest possible size, which is a page. The kernel counts the services of all namespaces while it
+/// iterates, but only this namespace's when it resumes (Linux 6.1). So if another namespace has services too,
+/// `net/ip_vs` lacks lines after the first page.
 fn read_in_pages(path: &str) -> std::io::Result<String> {
     let mut file = fs::File::open(path)?;
     let (mut text, mut page) = (Vec::new(), vec![0; 16 * 1024]);
@@ -292,24 +263,24 @@ fn read_in_pages(path: &str) -> std::io::Result<String> {
     }
 }
 
-/// Where the machines have their files.
-fn home() -> Result<TempDir, LabError> {
+/// Creates the directory for the machines' files.
+fn create_base_directory() -> Result<TempDir, LabError> {
     let io = |source| LabError::Io { what: "create a directory for the farm".into(), source };
     let base = tempfile::Builder::new().prefix("farm-").tempdir_in(FILES).map_err(io)?;
-    // Script security looks at every directory of a script's path.
+    // Script security checks every directory in a script's path.
     fs::set_permissions(base.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .map_err(io)?;
     Ok(base)
 }
 
-/// A machine; the director finds the daemons' programs in `/run/lab`.
-fn make(home: &Path, name: &str) -> Result<Namespace, LabError> {
+/// Creates a machine. The director has the daemons' programs in `/run/lab`.
+fn create_machine(base: &Path, name: &str) -> Result<Namespace, LabError> {
     let programs = if name == "director" { crate::topology::binds() } else { Vec::new() };
-    Namespace::create(name, &home.join(name), &programs)
+    Namespace::create(name, &base.join(name), &programs)
 }
 
-/// Addresses are usable at once, and packets for others are passed on.
-fn settle(machine: &Namespace) -> Result<(), LabError> {
+/// Makes addresses usable at once, and enables forwarding on the director.
+fn set_sysctls(machine: &Namespace) -> Result<(), LabError> {
     let router = machine.name() == "director";
     machine
         .run(move || {

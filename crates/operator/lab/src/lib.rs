@@ -8,7 +8,7 @@
 //!   lab.meter(vip, …)  measures the outage that the client sees
 //!   Cluster::build(3)  machines with their own /etc and processes, and several programs
 //!   Farm::build(2)     a client, a director and real servers, for load balancing
-//!   vm::again(…)       the program once more, on a kernel that has IPVS
+//!   vm::rerun(…)       re-executes the program on a kernel that has IPVS
 //! ```
 //!
 //! The lab may call `ip`; the product never does.
@@ -19,10 +19,10 @@ use std::io;
 pub mod capture;
 pub mod cluster;
 pub mod command;
+pub mod crafted;
 pub mod daemon;
 pub mod demo;
 mod download;
-mod enclosure;
 pub mod farm;
 pub mod group;
 pub mod heartbeat;
@@ -36,20 +36,20 @@ pub mod own;
 pub mod packages;
 pub mod packet;
 mod protection;
+mod sandbox;
 pub mod scenario;
 pub mod subject;
 mod topology;
 pub mod visitor;
 pub mod vm;
-pub mod voice;
 pub mod watch;
 
-pub use enclosure::{enclosed, enter, enter_known_as, rootless};
 pub use namespace::Namespace;
 pub use protection::protect_system;
+pub use sandbox::{enter, enter_with_pid_file, is_sandboxed, rootless};
 pub use topology::{Clock, Lab, Plan};
 
-/// Why something in the laboratory did not work.
+/// An error in the lab.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
     /// The kernel refused the namespaces.
@@ -57,10 +57,9 @@ pub enum LabError {
     NoNamespaces {
         /// Tried without root, through a user namespace.
         rootless: bool,
-        /// The kernel's answer.
         errno: nix::Error,
     },
-    /// Its programs change to users of their own.
+    /// The scenario's programs switch to other users.
     #[error("this scenario needs root: its web servers or databases run as separate users")]
     NeedsRoot,
     /// A program that a scenario needs is not installed.
@@ -72,40 +71,35 @@ pub enum LabError {
     /// A system call or file operation failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// The cause.
         source: io::Error,
     },
     /// A command failed.
     #[error("{node}: `{line}` failed: {stderr}")]
     Command {
-        /// Where it ran.
+        /// The machine on which it ran.
         node: String,
-        /// The command line.
         line: String,
-        /// What it printed.
         stderr: String,
     },
-    /// Something did not happen in time.
+    /// A condition did not hold in time.
     #[error("timed out after {limit:?} waiting for: {what}")]
-    Late {
-        /// What should have happened.
+    Timeout {
+        /// The condition.
         what: String,
-        /// How long we waited.
         limit: std::time::Duration,
     },
-    /// A program ended instead of serving.
+    /// A program exited before it was ready.
     #[error("{program} has exited; its log:\n{log}")]
-    Ended {
-        /// Which one.
+    Exited {
         program: String,
-        /// What it said last.
+        /// The end of its log.
         log: String,
     },
-    /// Something that should be there is not.
+    /// A required machine, program or file does not exist.
     #[error("{0} is gone")]
-    Gone(String),
+    Missing(String),
 }
 
 fn advice(rootless: bool) -> &'static str {

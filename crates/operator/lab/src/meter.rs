@@ -19,7 +19,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use crate::journal::Journal;
 use crate::{Clock, LabError, Namespace};
 
-/// Tells our echoes from those of other meters in the same machine.
+/// Distinguishes a meter's pings from those of other meters on the same machine.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// A running meter; stops when dropped.
@@ -29,47 +29,45 @@ pub struct Meter {
     interval: Duration,
     stop: Arc<AtomicBool>,
     sends: Journal<Duration>,
-    answers: Journal<Answer>,
+    replies: Journal<Reply>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// An echo that came back.
+/// An echo reply.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct Reply {
     sequence: u64,
     at: Duration,
 }
 
-impl Answer {
-    /// The silence between this answer and one at `until` for the echo `next`: the time between
-    /// the two, minus the longest time in which the meter itself was late with asking.
+impl Reply {
+    /// The gap between this reply and the one to ping `next` at `until`, minus the meter's own longest delay in
+    /// sending.
     ///
-    /// On a busy machine the meter does not always get the processor when it wants it; that is
-    /// not an outage of who answers.
-    fn silence(self, until: Duration, next: u64, sends: &[Duration], pace: Duration) -> Duration {
+    /// On a busy machine the meter is not always scheduled in time, which is not an outage of the target.
+    fn gap(self, until: Duration, next: u64, sends: &[Duration], interval: Duration) -> Duration {
         let index = |sequence: u64| usize::try_from(sequence).unwrap_or(usize::MAX);
-        let asked =
-            sends.get(index(self.sequence)..=index(next).min(sends.len().saturating_sub(1)));
+        let sent = sends.get(index(self.sequence)..=index(next).min(sends.len().saturating_sub(1)));
         let pauses =
-            asked.unwrap_or_default().windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
-        let late = pauses.max().unwrap_or_default().saturating_sub(pace);
+            sent.unwrap_or_default().windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+        let late = pauses.max().unwrap_or_default().saturating_sub(interval);
         until.saturating_sub(self.at).saturating_sub(late)
     }
 }
 
-/// What a meter saw in a stretch of time.
+/// What a meter measured in a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outage {
-    /// The longest time without an answer to echoes that were sent.
+    /// The longest time without a reply while pings were being sent.
     pub longest: Duration,
-    /// When that time began, on the laboratory's clock.
-    pub began: Duration,
-    /// How many answers came in the stretch.
-    pub answers: usize,
+    /// The start of that time, on the lab's clock.
+    pub started: Duration,
+    /// The number of replies in the period.
+    pub replies: usize,
 }
 
 impl Meter {
-    /// Starts to ask `target` from `namespace`, one echo per `interval`.
+    /// Starts pinging `target` from `namespace`, once per `interval`.
     pub(crate) fn start(
         namespace: &Namespace,
         target: IpAddr,
@@ -78,74 +76,79 @@ impl Meter {
     ) -> Result<Self, LabError> {
         let stop = Arc::new(AtomicBool::new(false));
         let sends = Journal::default();
-        let answers = Journal::default();
+        let replies = Journal::default();
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let (flag, log, journal) = (Arc::clone(&stop), sends.clone(), answers.clone());
+        let (sender_stop, log, journal) = (Arc::clone(&stop), sends.clone(), replies.clone());
         let threads = namespace
             .run(move || {
                 let socket = Arc::new(open(target)?);
-                let (listener, still) = (Arc::clone(&socket), Arc::clone(&flag));
+                let (listener, receiver_stop) = (Arc::clone(&socket), Arc::clone(&sender_stop));
                 Ok(vec![
-                    thread::spawn(move || ask(&socket, target, id, interval, clock, &flag, &log)),
-                    thread::spawn(move || listen(&listener, target, id, clock, &still, &journal)),
+                    thread::spawn(move || {
+                        send_pings(&socket, target, id, interval, clock, &sender_stop, &log);
+                    }),
+                    thread::spawn(move || {
+                        receive_replies(&listener, target, id, clock, &receiver_stop, &journal);
+                    }),
                 ])
             })
             .map_err(|source: std::io::Error| LabError::Io {
                 what: "open an ICMP socket".into(),
                 source,
             })?;
-        Ok(Self { clock, interval, stop, sends, answers, threads })
+        Ok(Self { clock, interval, stop, sends, replies, threads })
     }
 
-    /// Waits until the address answers, at most `limit`; tells when the first answer came.
+    /// Waits at most `limit` for a reply after `since`, and returns its time.
     #[must_use]
-    pub fn wait_answer(&self, since: Duration, limit: Duration) -> Option<Duration> {
-        self.answers.wait(limit, |list| list.iter().map(|answer| answer.at).find(|at| *at >= since))
+    pub fn wait_reply(&self, since: Duration, limit: Duration) -> Option<Duration> {
+        self.replies.wait(limit, |list| list.iter().map(|reply| reply.at).find(|at| *at >= since))
     }
 
-    /// The longest silence since `since`, which should be a moment when the address answered.
+    /// The longest gap since `since`, which should be a time when the target was replying.
     ///
-    /// A silence that has not ended counts up to now.
+    /// A gap that has not ended counts up to now.
     #[must_use]
     pub fn outage_since(&self, since: Duration) -> Outage {
         let now = self.clock.now();
         let sends = self.sends.entries();
-        self.answers.look(|list| {
-            // The last answer before the stretch is where a silence at its beginning starts.
-            let first = list.partition_point(|answer| answer.at < since);
-            let start = Answer { sequence: u64::MAX, at: since };
+        self.replies.with_entries(|list| {
+            // A gap at the start of the period begins with the last reply before it.
+            let first = list.partition_point(|reply| reply.at < since);
+            let start = Reply { sequence: u64::MAX, at: since };
             let mut previous = first.checked_sub(1).map_or(start, |index| list[index]);
             let mut outage =
-                Outage { longest: Duration::ZERO, began: since, answers: list.len() - first };
-            let end = Answer { sequence: u64::MAX, at: now };
-            for answer in list[first..].iter().chain([&end]) {
-                let silence = previous.silence(answer.at, answer.sequence, &sends, self.interval);
-                if silence > outage.longest {
-                    (outage.longest, outage.began) = (silence, previous.at);
+                Outage { longest: Duration::ZERO, started: since, replies: list.len() - first };
+            let end = Reply { sequence: u64::MAX, at: now };
+            for reply in list[first..].iter().chain([&end]) {
+                let gap = previous.gap(reply.at, reply.sequence, &sends, self.interval);
+                if gap > outage.longest {
+                    (outage.longest, outage.started) = (gap, previous.at);
                 }
-                previous = *answer;
+                previous = *reply;
             }
             outage
         })
     }
 
-    /// How many echoes were sent so far: the number of the next one.
+    /// The number of pings sent so far, which is the next sequence number.
     #[must_use]
     pub fn sent(&self) -> u64 {
-        self.sends.look(<[Duration]>::len) as u64
+        self.sends.with_entries(<[Duration]>::len) as u64
     }
 
-    /// How many of the echoes with the numbers `range` have not been answered (yet).
+    /// How many pings with a sequence number in `range` have no reply yet.
     ///
-    /// Echoes that waited for an address resolution and were answered late are not lost.
+    /// A ping that waited for address resolution and got a late reply is not lost.
     #[must_use]
     pub fn unanswered(&self, range: Range<u64>) -> u64 {
-        let answered =
-            self.answers.look(|list| list.iter().filter(|it| range.contains(&it.sequence)).count());
-        (range.end - range.start).saturating_sub(answered as u64)
+        let replied = self
+            .replies
+            .with_entries(|list| list.iter().filter(|it| range.contains(&it.sequence)).count());
+        (range.end - range.start).saturating_sub(replied as u64)
     }
 
-    /// The time between two echoes: what the meter cannot see below.
+    /// The time between two pings, which is the meter's resolution.
     #[must_use]
     pub fn interval(&self) -> Duration {
         self.interval
@@ -173,7 +176,7 @@ fn open(target: IpAddr) -> std::io::Result<Socket> {
     Ok(socket)
 }
 
-fn ask(
+fn send_pings(
     socket: &Socket,
     target: IpAddr,
     id: u64,
@@ -188,14 +191,14 @@ fn ask(
     while !stop.load(Ordering::Relaxed) {
         let packet = echo(target, id, sequence.into());
         sends.push(clock.now());
-        // An unreachable target is what we are here to see: errors are silence.
+        // A send error is part of the outage that is being measured.
         let _ = socket.send_to(&packet, &to);
         sequence = sequence.saturating_add(1);
         thread::sleep(interval.saturating_mul(sequence).saturating_sub(start.elapsed()));
     }
 }
 
-/// An echo request that carries the meter's id and the number of the echo.
+/// An echo request with the meter's id and a sequence number.
 fn echo(target: IpAddr, id: u64, sequence: u64) -> [u8; 24] {
     let mut packet = [0_u8; 24];
     packet[0] = if target.is_ipv4() { 8 } else { 128 };
@@ -213,13 +216,13 @@ fn echo(target: IpAddr, id: u64, sequence: u64) -> [u8; 24] {
     packet
 }
 
-fn listen(
+fn receive_replies(
     socket: &Socket,
     target: IpAddr,
     id: u64,
     clock: Clock,
     stop: &AtomicBool,
-    answers: &Journal<Answer>,
+    replies: &Journal<Reply>,
 ) {
     let mut buffer = [0_u8; 256];
     let mut control = cmsg_space!(TimeSpec);
@@ -235,13 +238,13 @@ fn listen(
             Err(_) => return,
         };
         let at = stamp.map_or_else(|| clock.now(), |since| clock.at(UNIX_EPOCH + since));
-        if let Some(sequence) = answered(&buffer[..length], target, id) {
-            answers.push(Answer { sequence, at });
+        if let Some(sequence) = parse_reply(&buffer[..length], target, id) {
+            replies.push(Reply { sequence, at });
         }
     }
 }
 
-/// When the kernel got the packet: later than that is our own delay.
+/// The kernel's receive timestamp, which excludes our own scheduling delay.
 fn stamp(message: ControlMessageOwned) -> Option<Duration> {
     match message {
         ControlMessageOwned::ScmTimestampns(time) => Some(Duration::from(time)),
@@ -249,8 +252,8 @@ fn stamp(message: ControlMessageOwned) -> Option<Duration> {
     }
 }
 
-/// The number of the echo that this packet answers, when it is one of ours.
-fn answered(packet: &[u8], target: IpAddr, id: u64) -> Option<u64> {
+/// The sequence number in `packet`, if it is a reply to one of this meter's pings.
+fn parse_reply(packet: &[u8], target: IpAddr, id: u64) -> Option<u64> {
     // A raw IPv4 socket gives the IP header too, a raw ICMPv6 socket does not.
     let header = if target.is_ipv4() { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
     let reply = if target.is_ipv4() { 0 } else { 129 };
@@ -271,41 +274,41 @@ mod tests {
 
     #[test]
     fn unanswered_echoes_are_an_outage() {
-        // Asked every millisecond; 1 to 4 were not answered.
+        // One ping per millisecond; 1 to 4 got no reply.
         let sends = sends(&[0, 1, 2, 3, 4, 5]);
-        let last = Answer { sequence: 0, at: Duration::ZERO };
-        assert_eq!(last.silence(MS * 5, 5, &sends, MS), MS * 5);
+        let last = Reply { sequence: 0, at: Duration::ZERO };
+        assert_eq!(last.gap(MS * 5, 5, &sends, MS), MS * 5);
     }
 
     #[test]
-    fn a_pause_of_the_meter_is_none() {
-        // Nothing was asked for 9 ms.
+    fn meter_delay_is_not_an_outage() {
+        // No ping was sent for 9 ms.
         let sends = sends(&[0, 1, 10, 11]);
-        let last = Answer { sequence: 1, at: MS };
-        assert_eq!(last.silence(MS * 10, 2, &sends, MS), MS);
-        // One that was asked in time and answered late is an outage all the same.
-        let last = Answer { sequence: 0, at: Duration::ZERO };
-        assert_eq!(last.silence(MS * 10, 1, &sends, MS), MS * 10);
+        let last = Reply { sequence: 1, at: MS };
+        assert_eq!(last.gap(MS * 10, 2, &sends, MS), MS);
+        // A late reply to a ping that was sent in time is still an outage.
+        let last = Reply { sequence: 0, at: Duration::ZERO };
+        assert_eq!(last.gap(MS * 10, 1, &sends, MS), MS * 10);
     }
 
     #[test]
-    fn before_the_first_answer_all_is_silence() {
-        let never = Answer { sequence: u64::MAX, at: Duration::ZERO };
-        assert_eq!(never.silence(MS * 7, u64::MAX, &[], MS), MS * 7);
-        assert_eq!(never.silence(MS * 7, 3, &sends(&[0, 1, 2, 3]), MS), MS * 7);
+    fn time_before_first_reply_is_an_outage() {
+        let never = Reply { sequence: u64::MAX, at: Duration::ZERO };
+        assert_eq!(never.gap(MS * 7, u64::MAX, &[], MS), MS * 7);
+        assert_eq!(never.gap(MS * 7, 3, &sends(&[0, 1, 2, 3]), MS), MS * 7);
     }
 
     #[test]
-    fn echoes_and_answers_fit() {
+    fn replies_are_matched_to_requests() {
         let target = IpAddr::from([198, 51, 100, 1]);
         let mut packet = vec![0x45; 20];
         packet.extend(echo(target, 7, 42));
-        // A request is not an answer, another meter's answer is not ours.
-        assert_eq!(answered(&packet, target, 7), None);
+        // Requests and replies for other meters are ignored.
+        assert_eq!(parse_reply(&packet, target, 7), None);
         packet[20] = 0;
-        assert_eq!(answered(&packet, target, 7), Some(42));
-        assert_eq!(answered(&packet, target, 8), None);
+        assert_eq!(parse_reply(&packet, target, 7), Some(42));
+        assert_eq!(parse_reply(&packet, target, 8), None);
         packet.truncate(30);
-        assert_eq!(answered(&packet, target, 7), None);
+        assert_eq!(parse_reply(&packet, target, 7), None);
     }
 }

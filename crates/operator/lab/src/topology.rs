@@ -8,8 +8,8 @@
 //!            └──────────┴───────────┘    sw1  203.0.113.0/24   2001:db8:1::/64
 //! ```
 //!
-//! The switch is a machine of its own with a bridge per link; the capture sits there and sees
-//! every frame that a machine sends, with the kernel's time stamp.
+//! The switch is a separate machine with a bridge per link. The capture runs there and records every frame that a
+//! machine sends, with the kernel's timestamp.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -20,17 +20,17 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
-use crate::capture::{Capture, Port, Seen};
+use crate::capture::{Capture, CapturedFrame, Port};
 use crate::daemon::Daemon;
-use crate::enclosure::FILES;
 use crate::journal::{Journal, wait_until};
 use crate::meter::Meter;
 use crate::packet::{Advert, Packet};
+use crate::sandbox::FILES;
 use crate::subject::Subject;
 use crate::watch::{AddressChange, Watcher};
 use crate::{LabError, Namespace};
 
-/// The clock of a laboratory: everything is told as the time since it was built.
+/// The lab's clock. All times are measured from when the lab was built.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock(SystemTime);
 
@@ -54,7 +54,7 @@ impl Clock {
     }
 }
 
-/// How large the laboratory shall be.
+/// The size of a lab.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     /// Machines `n1`, `n2`… that run daemons.
@@ -69,15 +69,15 @@ impl Default for Plan {
     }
 }
 
-/// A laboratory. Everything in it ends when it is dropped.
+/// Dropping a lab stops everything in it.
 #[derive(Debug)]
 pub struct Lab {
     clock: Clock,
-    // The order of the fields is the order of destruction: what uses a machine goes first.
+    // Fields are dropped in order, so the users of a machine come before it.
     daemons: Vec<Option<Daemon>>,
     _capture: Capture,
     _watchers: Vec<Watcher>,
-    frames: Journal<Seen>,
+    frames: Journal<CapturedFrame>,
     changes: Journal<AddressChange>,
     nodes: Vec<Namespace>,
     client: Namespace,
@@ -86,8 +86,7 @@ pub struct Lab {
     base: TempDir,
 }
 
-/// The programs that are installed, inside of a machine: `/run/lab/keepalived`,
-/// `/run/lab/standfast`.
+/// The bind mounts of the installed programs: `/run/lab/keepalived` and `/run/lab/standfast`.
 pub(crate) fn binds() -> Vec<(PathBuf, String)> {
     // Finding Standfast runs it, which is slow in an emulated machine.
     static INSTALLED: LazyLock<[Option<Subject>; 2]> =
@@ -95,7 +94,7 @@ pub(crate) fn binds() -> Vec<(PathBuf, String)> {
     binds_of(INSTALLED.iter().flatten())
 }
 
-/// Those of these subjects.
+/// The bind mounts of these subjects' programs.
 pub(crate) fn binds_of<'a>(
     subjects: impl IntoIterator<Item = &'a Subject>,
 ) -> Vec<(PathBuf, String)> {
@@ -110,35 +109,22 @@ pub(crate) fn binds_of<'a>(
 }
 
 impl Lab {
-    /// Builds a laboratory. The process must be in an enclosure ([`crate::enter`]).
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses something or `ip` is missing.
+    /// Builds a lab. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(plan: Plan) -> Result<Self, LabError> {
         Self::build_with(plan, &binds())
     }
 
-    /// As [`Lab::build`], for these subjects, whatever their files are called and wherever they
-    /// are.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::build`].
+    /// As [`Lab::build`], with these subjects instead of the installed programs.
     pub fn build_for(plan: Plan, subjects: &[&Subject]) -> Result<Self, LabError> {
         Self::build_with(plan, &binds_of(subjects.iter().copied()))
     }
 
     /// As [`Lab::build`], with the given programs visible in each machine as `/run/lab/NAME`.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::build`].
     pub fn build_with(plan: Plan, programs: &[(PathBuf, String)]) -> Result<Self, LabError> {
         let io = |source| LabError::Io { what: "create a directory for the lab".into(), source };
         let clock = Clock::start();
         let base = tempfile::Builder::new().prefix("lab-").tempdir_in(FILES).map_err(io)?;
-        // Script security looks at every directory of a script's path.
+        // Script security checks every directory in a script's path.
         fs::set_permissions(base.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .map_err(io)?;
         let make = |name: &str| Namespace::create(name, &base.path().join(name), programs);
@@ -148,7 +134,7 @@ impl Lab {
         let client = make("client")?;
         let machines = || nodes.iter().chain([&client]);
         for machine in machines() {
-            prepare(machine)?;
+            disable_dad(machine)?;
         }
         let changes = Journal::default();
         let watchers = nodes
@@ -169,14 +155,14 @@ impl Lab {
                 let _ = writeln!(wiring, "link set {port} master sw{link} up");
             }
         }
-        switch.feed(&["ip", "-batch", "-"], &wiring)?;
+        switch.run_with_input(&["ip", "-batch", "-"], &wiring)?;
         for (index, machine) in machines().enumerate() {
-            let links = (0..plan.links).map(|link| interface(index, plan.nodes, link));
+            let links = (0..plan.links).map(|link| interface_commands(index, plan.nodes, link));
             let batch = format!("link set lo up\n{}", links.collect::<String>());
-            machine.feed(&["ip", "-batch", "-"], &batch)?;
+            machine.run_with_input(&["ip", "-batch", "-"], &batch)?;
         }
         for machine in machines() {
-            carrier(machine, plan.links)?;
+            wait_for_carrier(machine, plan.links)?;
         }
         let ports = ports(&switch, &nodes, &client, plan.links)?;
         let frames = Journal::default();
@@ -197,23 +183,27 @@ impl Lab {
         })
     }
 
-    /// The time since the laboratory was built.
+    /// The time since the lab was built.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.clock.now()
     }
 
-    /// The clock by which everything here is told.
     pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Leaves a machine its own addresses only, as it has them after a start.
-    pub(crate) fn readdress(&self, number: usize) -> Result<(), LabError> {
+    /// Removes all but a machine's own addresses, as a reboot would.
+    pub(crate) fn reset_addresses(&self, number: usize) -> Result<(), LabError> {
         let links = (0..self.links).map(|link| {
-            format!("addr flush dev eth{link}\n{}", interface(number - 1, self.nodes.len(), link))
+            format!(
+                "addr flush dev eth{link}\n{}",
+                interface_commands(number - 1, self.nodes.len(), link)
+            )
         });
-        self.node(number).feed(&["ip", "-batch", "-"], &links.collect::<String>()).map(drop)
+        self.node(number)
+            .run_with_input(&["ip", "-batch", "-"], &links.collect::<String>())
+            .map(drop)
     }
 
     /// The machine with this number, from 1.
@@ -232,19 +222,17 @@ impl Lab {
         &self.nodes
     }
 
-    /// The client's machine.
     #[must_use]
     pub fn client(&self) -> &Namespace {
         &self.client
     }
 
-    /// The switch.
     #[must_use]
     pub fn switch(&self) -> &Namespace {
         &self.switch
     }
 
-    /// Where the machines' files are.
+    /// The directory of the machines' files.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.base.path()
@@ -252,10 +240,6 @@ impl Lab {
 
     /// Writes a file of a machine; `path` begins with `/run/` or `/tmp/`. Scripts (`#!`) are
     /// made executable.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be written.
     pub fn write(&self, number: usize, path: &str, text: &str) -> Result<(), LabError> {
         self.node(number).write(path, text)
     }
@@ -266,11 +250,7 @@ impl Lab {
         self.node(number).read(path)
     }
 
-    /// Starts a daemon on machine `number` with the given configuration.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started; not when it ends at once, which the log tells.
+    /// Starts a daemon on machine `number` with the given configuration. A daemon that exits at once is not an error.
     pub fn start(
         &mut self,
         number: usize,
@@ -281,10 +261,6 @@ impl Lab {
     }
 
     /// As [`Lab::start`], with the given arguments in place of [`Subject::options`].
-    ///
-    /// # Errors
-    ///
-    /// As for [`Lab::start`].
     pub fn start_with(
         &mut self,
         number: usize,
@@ -308,7 +284,7 @@ impl Lab {
         Ok(daemon.insert(Daemon::start(machine, subject, config, options, self.clock)?))
     }
 
-    /// The daemon of machine `number`, running or ended.
+    /// The running or exited daemon of machine `number`.
     ///
     /// # Panics
     ///
@@ -326,20 +302,12 @@ impl Lab {
             .filter_map(|(index, daemon)| Some((index + 1, daemon.as_ref()?)))
     }
 
-    /// Pulls the cable of a machine: it sees that the carrier is gone. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Pulls a machine's cable, so that it loses the carrier. Returns the time.
     pub fn pull(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         self.port_state(number, link, "down")
     }
 
-    /// Puts the cable back. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Plugs the cable back in. Returns the time.
     pub fn plug(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         self.port_state(number, link, "up")
     }
@@ -351,12 +319,8 @@ impl Lab {
         Ok(at)
     }
 
-    /// Cuts a machine off silently: the switch forwards nothing from it and to it, the carrier
-    /// stays. Returns when. The capture still sees what it sends.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Makes the switch drop all frames from and to a machine, while the carrier stays up. The capture still records
+    /// what the machine sends. Returns the time.
     pub fn mute(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         let at = self.now();
         let port = port(self.node(number).name(), link);
@@ -364,11 +328,7 @@ impl Lab {
         Ok(at)
     }
 
-    /// Ends [`Lab::mute`]. Returns when.
-    ///
-    /// # Errors
-    ///
-    /// When `ip` fails.
+    /// Undoes [`Lab::mute`]. Returns the time.
     pub fn unmute(&self, number: usize, link: usize) -> Result<Duration, LabError> {
         let at = self.now();
         let port = port(self.node(number).name(), link);
@@ -376,18 +336,14 @@ impl Lab {
         Ok(at)
     }
 
-    /// Starts a meter that asks `target` from the client.
-    ///
-    /// # Errors
-    ///
-    /// When the kernel refuses the socket.
+    /// Starts a meter that pings `target` from the client.
     pub fn meter(&self, target: IpAddr, interval: Duration) -> Result<Meter, LabError> {
         Meter::start(&self.client, target, interval, self.clock)
     }
 
     /// Everything that was captured.
     #[must_use]
-    pub fn frames(&self) -> &Journal<Seen> {
+    pub fn frames(&self) -> &Journal<CapturedFrame> {
         &self.frames
     }
 
@@ -401,12 +357,12 @@ impl Lab {
     #[must_use]
     pub fn adverts(&self, number: usize, since: Duration) -> Vec<(Duration, Advert)> {
         let name = self.node(number).name();
-        self.frames.look(|frames| {
+        self.frames.with_entries(|frames| {
             frames
                 .iter()
-                .filter(|seen| seen.node == name && seen.at >= since)
-                .filter_map(|seen| match &seen.packet {
-                    Packet::Advert(advert) => Some((seen.at, (**advert).clone())),
+                .filter(|frame| frame.node == name && frame.at >= since)
+                .filter_map(|frame| match &frame.packet {
+                    Packet::Advert(advert) => Some((frame.at, (**advert).clone())),
                     _ => None,
                 })
                 .collect()
@@ -424,20 +380,22 @@ impl Lab {
     ) -> Option<(Duration, Advert)> {
         let name = self.node(number).name();
         self.frames.wait(limit, |frames| {
-            frames.iter().filter(|seen| seen.node == name && seen.at >= since).find_map(|seen| {
-                match &seen.packet {
-                    Packet::Advert(advert) if wanted(advert) => Some((seen.at, (**advert).clone())),
+            frames.iter().filter(|frame| frame.node == name && frame.at >= since).find_map(
+                |frame| match &frame.packet {
+                    Packet::Advert(advert) if wanted(advert) => {
+                        Some((frame.at, (**advert).clone()))
+                    }
                     _ => None,
-                }
-            })
+                },
+            )
         })
     }
 
-    /// Whether machine `number` has `address` now, as far as the kernel has told.
+    /// Whether machine `number` has `address`, according to the netlink events so far.
     #[must_use]
     pub fn holds(&self, number: usize, address: IpAddr) -> bool {
         let name = self.node(number).name();
-        self.changes.look(|changes| {
+        self.changes.with_entries(|changes| {
             changes
                 .iter()
                 .rev()
@@ -473,30 +431,30 @@ impl Lab {
         self.links
     }
 
-    /// What happened, for a report about a failure: logs, packets, addresses.
+    /// The recent logs, packets and address changes, for a failure report.
     #[must_use]
-    pub fn story(&self) -> String {
-        let mut story = String::new();
+    pub fn diagnostics(&self) -> String {
+        let mut text = String::new();
         for (number, daemon) in self.daemons() {
-            let _ = writeln!(story, "log of n{number} ({}):", daemon.subject());
-            story += &daemon.tail(60);
+            let _ = writeln!(text, "log of n{number} ({}):", daemon.subject());
+            text += &daemon.tail(60);
         }
-        story += "packets:\n";
-        self.frames.look(|frames| {
-            for seen in &frames[frames.len().saturating_sub(60)..] {
-                let at = seen.at.as_secs_f64();
-                let _ = writeln!(story, "  {at:8.3} {}/{} {}", seen.node, seen.link, seen.packet);
+        text += "packets:\n";
+        self.frames.with_entries(|frames| {
+            for frame in &frames[frames.len().saturating_sub(60)..] {
+                let at = frame.at.as_secs_f64();
+                let _ = writeln!(text, "  {at:8.3} {}/{} {}", frame.node, frame.link, frame.packet);
             }
         });
-        story += "addresses:\n";
-        self.changes.look(|changes| {
+        text += "addresses:\n";
+        self.changes.with_entries(|changes| {
             for change in &changes[changes.len().saturating_sub(40)..] {
                 let sign = if change.added { '+' } else { '-' };
                 let at = change.at.as_secs_f64();
-                let _ = writeln!(story, "  {at:8.3} {} {sign} {}", change.node, change.address);
+                let _ = writeln!(text, "  {at:8.3} {} {sign} {}", change.node, change.address);
             }
         });
-        story
+        text
     }
 }
 
@@ -509,8 +467,8 @@ fn mac(index: usize, link: usize) -> String {
     format!("02:00:00:00:{link:02x}:{:02x}", index + 1)
 }
 
-/// What makes a machine's interface usable, for `ip -batch`.
-fn interface(index: usize, nodes: usize, link: usize) -> String {
+/// The `ip -batch` commands that set up a machine's interface.
+fn interface_commands(index: usize, nodes: usize, link: usize) -> String {
     let [v4, v6] = addresses(index, nodes, link);
     format!(
         "link set eth{link} up\naddr add {v4}/24 brd + dev eth{link}\n\
@@ -526,7 +484,7 @@ fn addresses(index: usize, nodes: usize, link: usize) -> [String; 2] {
 }
 
 /// No duplicate address detection: addresses are usable at once, as on a quiet network.
-fn prepare(machine: &Namespace) -> Result<(), LabError> {
+fn disable_dad(machine: &Namespace) -> Result<(), LabError> {
     machine
         .run(|| {
             for scope in ["all", "default"] {
@@ -543,8 +501,8 @@ fn prepare(machine: &Namespace) -> Result<(), LabError> {
         })
 }
 
-/// Waits until all links of a machine are up: the kernel tells of a carrier a little later.
-fn carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
+/// Waits until all links of a machine are up. The kernel reports the carrier with a delay.
+fn wait_for_carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
     let limit = Duration::from_secs(10);
     wait_until(limit, || {
         let text = machine.command("ip -j link show").ok()?;
@@ -552,7 +510,7 @@ fn carrier(machine: &Namespace, links: usize) -> Result<(), LabError> {
         let up = list.as_array()?.iter().filter(|link| link["operstate"] == "UP").count();
         (up >= links).then_some(())
     })
-    .ok_or_else(|| LabError::Late { what: format!("links of {}", machine.name()), limit })
+    .ok_or_else(|| LabError::Timeout { what: format!("links of {}", machine.name()), limit })
 }
 
 /// The ports of the switch by the kernel's index.
@@ -564,7 +522,7 @@ fn ports(
 ) -> Result<Vec<Port>, LabError> {
     let text = switch.command("ip -j link show")?;
     let list: serde_json::Value =
-        serde_json::from_str(&text).map_err(|_| LabError::Gone("ip -j link show".into()))?;
+        serde_json::from_str(&text).map_err(|_| LabError::Missing("ip -j link show".into()))?;
     let index = |name: &str| {
         let all = list.as_array()?;
         let entry = all.iter().find(|entry| entry["ifname"] == name)?;
@@ -574,7 +532,7 @@ fn ports(
     for machine in nodes.iter().chain([client]) {
         for link in 0..links {
             let name = port(machine.name(), link);
-            let index = index(&name).ok_or_else(|| LabError::Gone(name.clone()))?;
+            let index = index(&name).ok_or_else(|| LabError::Missing(name.clone()))?;
             ports.push(Port { index, node: machine.name().to_owned(), link });
         }
     }

@@ -14,37 +14,31 @@ use std::time::Duration;
 
 use crate::LabError;
 
-/// Set inside of the machine.
-const MARK: &str = "STANDFAST_LAB_VM";
+/// The environment variable that is set inside the virtual machine.
+const INSIDE_VARIABLE: &str = "STANDFAST_LAB_VM";
 
-/// Set to `always`: a virtual machine even when this kernel has IPVS.
-const CHOICE: &str = "STANDFAST_VM";
+/// If this variable is `always`, a virtual machine is used even when this kernel has IPVS.
+const FORCE_VARIABLE: &str = "STANDFAST_VM";
 
-/// How large the machine is and how long it may run.
+/// The size and time limit of the virtual machine.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
     /// Memory in MiB.
     pub memory: u32,
-    /// Processors.
     pub processors: u32,
-    /// After this it is ended.
+    /// The machine is killed after this time.
     pub limit: Duration,
 }
 
-/// Whether this process runs where IPVS is.
+/// Whether this process is the re-executed one, on a kernel with IPVS.
 #[must_use]
 pub fn inside() -> bool {
-    std::env::var_os(MARK).is_some()
+    std::env::var_os(INSIDE_VARIABLE).is_some()
 }
 
-/// Runs the calling program with `arguments` where IPVS is, and gives each line that it prints to
-/// `line`. Returns how it ended: 124 when it took too long, 125 when the machine died, in which
-/// case the last lines are the kernel's.
-///
-/// # Errors
-///
-/// When `tools/vm` of the source tree cannot be started or read.
-pub fn again<S: AsRef<OsStr>>(
+/// Runs the calling program with `arguments` on a kernel with IPVS, and passes each line of its output to `line`. The
+/// exit status is 124 after a timeout, and 125 if the machine died, in which case the last lines are the kernel's.
+pub fn rerun<S: AsRef<OsStr>>(
     size: Size,
     arguments: &[S],
     mut line: impl FnMut(&str),
@@ -59,8 +53,8 @@ pub fn again<S: AsRef<OsStr>>(
     ] {
         command.arg(option).arg(value.to_string());
     }
-    if std::env::var(CHOICE).is_ok_and(|choice| choice == "always") {
-        command.env_remove(CHOICE);
+    if std::env::var(FORCE_VARIABLE).is_ok_and(|choice| choice == "always") {
+        command.env_remove(FORCE_VARIABLE);
     } else {
         command.arg("--if-needed");
     }
@@ -68,7 +62,7 @@ pub fn again<S: AsRef<OsStr>>(
         .arg("--")
         .arg(std::env::current_exe().map_err(io)?)
         .args(arguments)
-        .env(MARK, "1")
+        .env(INSIDE_VARIABLE, "1")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()

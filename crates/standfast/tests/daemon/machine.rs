@@ -9,25 +9,25 @@ use crate::Test;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, until, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("an_outlasted_script_runs_again_as_the_reload_defines_it", outlasted_script),
-    ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
+    ("script_that_outlives_a_reload_is_rerun_with_the_new_definition", outlasted_script),
+    ("script_that_is_missing_at_a_reload_stays_tracked", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
     ("a_script_that_is_being_replaced_has_not_failed", replaced_script),
-    ("a_script_that_is_away_at_a_crash_has_not_failed", script_at_a_crash),
-    ("status_tells_of_a_script_that_may_not_be_executed", unrunnable_script),
+    ("a_script_that_is_missing_at_a_crash_has_not_failed", script_at_a_crash),
+    ("status_reports_a_script_that_may_not_be_executed", unrunnable_script),
     ("a_script_that_its_user_cannot_reach_has_not_failed", unreachable_script),
     ("a_script_that_is_removed_has_not_failed", removed_script),
     ("a_script_that_is_removed_and_renamed_has_not_failed", removed_and_renamed_script),
-    ("a_search_for_a_missing_script_is_no_reload", search_in_vain),
+    ("retrying_a_missing_script_does_not_reload", failed_retry),
     ("a_new_default_user_waits_for_a_reload", new_default_user),
     ("a_default_user_that_is_needed_is_found", needed_default_user),
-    ("a_key_that_is_away_at_a_reload_stays", key),
-    ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
+    ("a_key_that_is_missing_at_a_reload_stays", key),
+    ("a_key_that_is_missing_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
-    ("nobody_waits_for_what_hangs", hanging),
-    ("the_end_of_one_query_is_not_that_of_the_next", overlap),
-    ("a_role_takes_all_descriptors_that_it_may_have", descriptors),
-    ("the_table_of_descriptors_need_not_grow_for_clients", table),
+    ("hung_user_lookup_does_not_block_the_daemon", hanging),
+    ("exit_of_an_old_lookup_is_not_mistaken_for_the_new_one", overlap),
+    ("role_raises_its_descriptor_limit", descriptors),
+    ("descriptor_table_is_preallocated", table),
 ];
 
 const KEY: &str = "0123456789abcdef0123456789abcdef\n";
@@ -37,7 +37,7 @@ fn with_key(path: &str) -> String {
 }
 
 fn state(stage: &Stage) -> String {
-    stage.ask(&["status"])["instances"][0]["state"].to_string().to_lowercase()
+    stage.query(&["status"])["instances"][0]["state"].to_string().to_lowercase()
 }
 
 fn script(stage: &mut Stage) {
@@ -49,33 +49,33 @@ fn script(stage: &mut Stage) {
     );
     stage.launch(&config, &["-D"]);
     stage.wait_line("Entering FAULT STATE");
-    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/check.sh")).expect("an existing file");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("assuming that it is unchanged", since);
     wait_unrunnable(stage, true);
-    // One that never was there is misspelt: it would make the node unfit.
+    // A script that never existed is probably misspelt, and would make the node unfit.
     let since = stage.reload(&config.replace("check.sh", "chek.sh"));
     stage.wait_line_since("Reload refused", since);
     stage.wait_vip();
-    // It is run as before once it is there.
+    // The script runs as before once it is back.
     script(stage);
     stage.wait_no_vip();
 }
 
 fn written_script(stage: &mut Stage) {
     let open = |path: &Path| std::fs::OpenOptions::new().append(true).open(path).ok();
-    bears(stage, |path| until("it can be written", || open(path)));
+    assert_tolerates(stage, |path| until("the script can be opened for writing", || open(path)));
 }
 
 fn replaced_script(stage: &mut Stage) {
-    // As `install` leaves it until it has been written.
-    bears(stage, |path| chmod(path, 0o600));
+    // `install` leaves this mode until it has written the file.
+    assert_tolerates(stage, |path| chmod(path, 0o600));
 }
 
 fn chmod(path: &Path, mode: u32) {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
-    std::fs::set_permissions(path, mode).expect("it is there");
+    std::fs::set_permissions(path, mode).expect("an existing file");
 }
 
 /// Waits until `status` says that the script `check` cannot be run, or until the node is fit.
@@ -96,10 +96,10 @@ fn unrunnable_script(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
 }
 
-/// As a playbook for hardening does it, on all nodes at once.
+/// A hardening playbook may do this on all nodes at once.
 fn unreachable_script(stage: &mut Stage) {
-    let folder = stage.lab.node(1).outside("/run/checks");
-    std::fs::create_dir(&folder).expect("it is new");
+    let folder = stage.lab.node(1).outer_path("/run/checks");
+    std::fs::create_dir(&folder).expect("a new directory");
     chmod(&folder, 0o755);
     stage.write("/run/checks/check.sh", "#!/bin/sh\n");
     let script =
@@ -111,9 +111,9 @@ fn unreachable_script(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
 }
 
-/// As a playbook does that gives it another name, and reloads at its end.
+/// A playbook may rename the script, and reload only at its end.
 fn removed_script(stage: &mut Stage) {
-    std::fs::remove_file(start_with_checks(stage)).expect("it is there");
+    std::fs::remove_file(start_with_checks(stage)).expect("an existing file");
     wait_unrunnable(stage, true);
     assert_eq!(stage.removals(), 0);
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
@@ -129,7 +129,7 @@ fn removed_and_renamed_script(stage: &mut Stage) {
     };
     stage.write("/run/check.sh", "#!/bin/sh\n");
     stage.start(&config("former"));
-    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it is there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/check.sh")).expect("an existing file");
     let since = stage.reload(&config("check"));
     stage.wait_line_since("VRRP_Script(check) cannot be run", since);
     wait_unrunnable(stage, true);
@@ -138,8 +138,8 @@ fn removed_and_renamed_script(stage: &mut Stage) {
     stage.wait_no_vip();
 }
 
-fn search_in_vain(stage: &mut Stage) {
-    // From its first run on the check has another mode than the supervisor knows.
+fn failed_retry(stage: &mut Stage) {
+    // After its first run, the check has a different mode than the supervisor saw.
     stage.write("/run/check.sh", "#!/bin/sh\nchmod 700 $0\nexit 1\n");
     let head = "global_defs {\n script_user root\n enable_script_security\n}\n\
                 vrrp_script check {\n script /run/check.sh\n timeout 20\n}\n";
@@ -148,7 +148,7 @@ fn search_in_vain(stage: &mut Stage) {
     stage.wait_line("Entering FAULT STATE");
     stage.wait_line("users or keys take effect at the next reload");
     assert!(state(stage).contains("fault"), "{}", state(stage));
-    // The search goes on.
+    // The daemon keeps retrying the missing script.
     stage.write("/run/absent.sh", "#!/bin/sh\n");
     stage.wait_line("users or keys have been found");
 }
@@ -163,11 +163,11 @@ fn create_default_user(stage: &mut Stage, global: &str) {
     let user = "echo keepalived_script:x:65534:65534::/:/bin/sh >> /run/passwd";
     stage.write("/run/useradd.sh", &format!("#!/bin/sh\n{user}\n"));
     stage.lab.node(1).command("/run/useradd.sh").expect("a user");
-    stage.write("/run/told", "");
-    chmod(&stage.lab.node(1).outside("/run/told"), 0o666);
-    stage.write("/run/late.sh", "#!/bin/sh\nid -u > /run/told\n");
+    stage.write("/run/notified", "");
+    chmod(&stage.lab.node(1).outer_path("/run/notified"), 0o666);
+    stage.write("/run/late.sh", "#!/bin/sh\nid -u > /run/notified\n");
     let is_run = || {
-        let notices = stage.try_ask(&["status"]).ok_or("no response")?["notices"].to_string();
+        let notices = stage.try_query(&["status"]).ok_or("no response")?["notices"].to_string();
         satisfies(notices, |it| !it.contains("it is not run"))
     };
     until("the script is run again", is_run);
@@ -176,29 +176,29 @@ fn create_default_user(stage: &mut Stage, global: &str) {
 fn new_default_user(stage: &mut Stage) {
     create_default_user(stage, "");
     assert_eq!(stage.stop(), 0);
-    assert_eq!(stage.wait_pid("/run/told"), 0);
+    assert_eq!(stage.wait_pid("/run/notified"), 0);
 }
 
 fn needed_default_user(stage: &mut Stage) {
     create_default_user(stage, "script_user keepalived_script");
     assert_eq!(stage.stop(), 0);
-    assert_eq!(stage.wait_pid("/run/told"), 65_534);
+    assert_eq!(stage.wait_pid("/run/notified"), 65_534);
 }
 
 fn script_at_a_crash(stage: &mut Stage) {
     let path = start_with_checks(stage);
     let role = stage.wait_role(None);
-    std::fs::remove_file(path).expect("it is there");
+    std::fs::remove_file(path).expect("an existing file");
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
-    stays_for_three_runs(stage);
+    assert_stays_for_three_runs(stage);
     wait_unrunnable(stage, true);
 }
 
-/// The address stays for three runs while this is done to a check.
-fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
+/// Asserts that the address stays for three runs after `change` is applied to a check.
+fn assert_tolerates<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
     let _held = change(&start_with_checks(stage));
-    stays_for_three_runs(stage);
+    assert_stays_for_three_runs(stage);
 }
 
 /// Starts a MASTER with two checks: one whose path is returned, and one that counts its runs.
@@ -210,10 +210,10 @@ fn start_with_checks(stage: &mut Stage) -> PathBuf {
     });
     let tracks = "track_script {\n check\n count\n }\n priority";
     stage.start(&(scripts.concat() + &CONFIG.replace("priority", tracks)));
-    stage.lab.node(1).outside("/run/check.sh")
+    stage.lab.node(1).outer_path("/run/check.sh")
 }
 
-fn stays_for_three_runs(stage: &Stage) {
+fn assert_stays_for_three_runs(stage: &Stage) {
     let runs = || stage.lab.read(1, "/run/runs").len();
     let before = runs();
     until("three more runs", || runs() >= before + 3);
@@ -245,15 +245,15 @@ fn key(stage: &mut Stage) {
     stage.write("/run/key", KEY);
     let config = with_key("/run/key");
     stage.start(&config);
-    std::fs::remove_file(stage.lab.node(1).outside("/run/key")).expect("it was there");
+    std::fs::remove_file(stage.lab.node(1).outer_path("/run/key")).expect("an existing file");
     let since = stage.reload(&config);
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("keeping the previous key", since);
     assert!(state(stage).contains("master"), "{}", state(stage));
-    // Another program would not have it.
-    let told = text(&stage.run("standfast", &["upgrade"]).stderr);
-    assert!(told.contains("would fail to start: key /run/key"), "{told}");
-    // Also for the next life.
+    // A new process after an upgrade would not have the key.
+    let output = text(&stage.run("standfast", &["upgrade"]).stderr);
+    assert!(output.contains("would fail to start: key /run/key"), "{output}");
+    // A restarted role keeps the key too.
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
@@ -264,9 +264,9 @@ fn key(stage: &mut Stage) {
 fn late_key(stage: &mut Stage) {
     stage.launch(&with_key("/run/key"), &["-D"]);
     stage.wait_line("key 1 in /run/key");
-    // What this program misses too hinders no other one.
-    let told = stage.run("standfast", &["upgrade"]);
-    assert!(told.status.success(), "{}", text(&told.stderr));
+    // A key that the running program also lacks does not block an upgrade.
+    let output = stage.run("standfast", &["upgrade"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
     stage.write("/run/key", KEY);
     stage.wait_vip();
 }
@@ -285,19 +285,19 @@ fn new_key(stage: &mut Stage) {
 
 fn hanging(stage: &mut Stage) {
     stage.start(CONFIG);
-    // Who looks for a user waits for somebody who writes.
+    // A user lookup now blocks until the FIFO has a writer.
     for command in ["mkfifo /run/hangs", "mount --bind /run/hangs /etc/passwd"] {
         stage.lab.node(1).command(command).expect(command);
     }
     let role = stage.wait_role(None);
     let since = stage.reload(&CONFIG.replace("priority", "notify /bin/true nobody\n priority"));
     stage.wait_line_since("Reloading ...", since);
-    let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
-    let asking = wait_until(LIMIT, asks).expect("a process that finds out");
+    let find_lookup = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
+    let lookup = wait_until(LIMIT, find_lookup).expect("a lookup process");
     stage.wait_advert();
-    // The supervisor hears that as well.
+    // The supervisor still handles a crash meanwhile.
     send(role, Signal::SIGKILL);
-    let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != asking);
+    let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != lookup);
     until("the role is started again", other);
     stage.wait_advert();
     assert_eq!(stage.removals(), 0);
@@ -306,7 +306,7 @@ fn hanging(stage: &mut Stage) {
 }
 
 fn overlap(stage: &mut Stage) {
-    // The missing key is looked for again, and the user with it.
+    // The missing key is looked up again, together with the user.
     let config = with_key("/run/none").replace("priority", "notify /bin/true nobody\n priority");
     stage.launch(&config, &["-D"]);
     stage.wait_line("Startup complete");
@@ -314,15 +314,15 @@ fn overlap(stage: &mut Stage) {
     for command in ["mkfifo /run/hangs", "mount --bind /run/hangs /etc/passwd"] {
         stage.lab.node(1).command(command).expect(command);
     }
-    let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
-    let asking = wait_until(LIMIT, asks).expect("a process that finds out");
-    // The supervisor hears of the reload and of that one's end at once.
+    let find_lookup = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
+    let lookup = wait_until(LIMIT, find_lookup).expect("a lookup process");
+    // The supervisor learns of the reload and of the lookup's exit at the same time.
     send(stage.daemon().pid(), Signal::SIGSTOP);
     stage.write("/run/key", KEY);
     let since = stage.reload(&with_key("/run/key"));
-    if asks() == Some(asking) {
-        send(asking, Signal::SIGKILL);
-        wait_gone(asking);
+    if find_lookup() == Some(lookup) {
+        send(lookup, Signal::SIGKILL);
+        wait_gone(lookup);
     }
     stage.daemon().signal(Signal::SIGCONT);
     stage.wait_line_since("Reload complete", since);
@@ -335,19 +335,19 @@ fn descriptors(stage: &mut Stage) {
     let start = format!(
         "env STATE_DIRECTORY={state} prlimit --nofile=100:900 /run/lab/keepalived -f {CONFIG_PATH}"
     );
-    node.command(&start).expect("it starts");
+    node.command(&start).expect("a started process");
     let (daemon, role) = (stage.wait_pid("/run/keepalived.pid"), stage.wait_pid("/run/vrrp.pid"));
     let limit = node.command(&format!("prlimit --pid {role} --nofile --noheadings -o SOFT"));
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
-    assert_eq!(limit.expect("it ran").trim(), "900");
+    assert_eq!(limit.expect("prlimit").trim(), "900");
 }
 
-/// The timing thread would sleep meanwhile.
+/// Growing the descriptor table would block the timing thread.
 fn table(stage: &mut Stage) {
     stage.start(CONFIG);
     let status = std::fs::read_to_string(format!("/proc/{}/status", stage.wait_role(None)))
-        .expect("it runs");
+        .expect("a running process");
     let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse().ok());
     assert!(size >= Some(1024), "{size:?}");
 }

@@ -9,28 +9,28 @@ use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, until, wait_gone};
 pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("an_ipv6_route_gets_its_source_back_after_a_crash_and_a_reload", source_later),
-    ("one_with_another_metric_stays", metrics),
-    ("one_stays_ours_when_a_similar_one_is_removed", similar),
-    ("what_is_not_tracked_comes_back_with_a_tracked_address", untracked),
+    ("route_with_another_metric_stays", metrics),
+    ("route_stays_ours_when_a_similar_one_is_removed", similar),
+    ("untracked_route_is_restored_with_a_tracked_address", untracked),
     ("a_rule_stays_ours_when_a_similar_one_is_removed", similar_rule),
-    ("no_track_holds_for_what_the_kernel_reports_in_another_form", other_form),
-    ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
-    ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
+    ("no_track_applies_to_entries_that_the_kernel_normalises", other_form),
+    ("route_whose_gateway_has_moved_leaves_no_duplicate", moved_gateway),
+    ("route_without_a_device_keeps_a_working_path", chosen_path),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
     ("an_ipv6_route_does_not_stay_in_a_tunnel", tunnel),
     ("an_ipv6_route_stays_where_a_route_leads_to_its_gateway", on_link_by_route),
-    ("that_of_the_machines_subnet_comes_back_before_that_of_a_vmac", parent_first),
-    ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
-    ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
-    ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
-    ("they_come_back_after_the_last_address_of_their_interface", last_address),
-    ("they_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
-    ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
-    ("one_over_two_uplinks_has_those_that_can_be_used", usable_uplinks),
+    ("subnet_route_of_the_parent_is_restored_before_that_of_a_vmac", parent_first),
+    ("static_route_leaves_the_vmac_of_a_backup", static_on_vmac),
+    ("route_of_a_script_is_restored_while_the_direct_cable_is_dead", dead_cable),
+    ("route_of_a_script_is_restored_although_the_role_dies", dead_role),
+    ("routes_are_restored_after_their_interface_loses_its_last_address", last_address),
+    ("routes_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
+    ("multipath_route_survives_a_deleted_uplink", uplinks),
+    ("multipath_route_has_only_the_usable_hops", usable_uplinks),
     ("a_gateway_behind_a_route_counts_as_an_uplink", routed_gateway),
-    ("those_of_others_stay_when_a_reload_removes_a_static_address", static_address),
-    ("one_of_notify_backup_finds_its_place_free", after_giving_way),
-    ("those_that_linger_hold_up_their_own_group_alone", beside_lingering),
+    ("foreign_routes_stay_when_a_reload_removes_a_static_address", static_address),
+    ("notify_backup_can_add_its_own_default_route", after_yielding),
+    ("lingering_addresses_delay_only_their_own_group", beside_lingering),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -38,7 +38,7 @@ fn with(lines: &str) -> String {
     CONFIG.replace("version 3", &format!("version 3\n{lines}"))
 }
 
-/// Waits until the routes of ours, of both families, are as `wanted` says.
+/// Waits until `wanted` accepts Standfast's routes of both families.
 fn wait_routes(stage: &Stage, wanted: impl Fn(&str) -> bool) {
     let line = "ip -4 route show proto 18; ip -6 route show proto 18";
     until("the expected routes", || satisfies(stage.shell(line), |it| wanted(it)));
@@ -54,7 +54,7 @@ fn source(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
 }
 
-/// The source is an address of the machine, which is away for a while.
+/// The source is an address of the machine that is temporarily missing.
 fn source_later(stage: &mut Stage) {
     let address = |stage: &Stage, verb: &str, has_source: bool| {
         let line = format!("ip address {verb} 2001:db8::100/64 dev lo nodad");
@@ -81,22 +81,22 @@ fn source_later(stage: &mut Stage) {
     address(stage, "add", true);
 }
 
-/// The start removes virtual routes that may be left over, the reload those that are there.
+/// The start removes leftover virtual routes, and the reload removes the current ones.
 fn metrics(stage: &mut Stage) {
     let statics = "static_routes {\n 203.0.113.0/24 dev eth0 metric 50\n 2001:db8:5::/64 dev eth0 metric 50\n}\n";
     let virtuals = with("virtual_routes {\n 203.0.113.0/24 dev eth0\n 2001:db8:5::/64 dev eth0\n}");
-    let are = |count: usize| {
+    let has_count = |count: usize| {
         move |routes: &str| {
             routes.lines().count() == count && routes.matches("metric 50").count() == 2
         }
     };
     stage.start(&format!("{statics}{virtuals}"));
-    wait_routes(stage, are(4));
+    wait_routes(stage, has_count(4));
     stage.reload(&format!("{statics}{CONFIG}"));
-    wait_routes(stage, are(2));
+    wait_routes(stage, has_count(2));
 }
 
-/// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better way to these.
+/// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better path to them.
 fn move_gateways(stage: &mut Stage) {
     let uplink = |stage: &Stage, n: u8| {
         let line = format!(
@@ -114,9 +114,9 @@ fn move_gateways(stage: &mut Stage) {
     uplink(stage, 1);
 }
 
-/// The next processes request the routes again, and the kernel has a better way to their gateways by then.
+/// Restarted roles request the routes again, when the kernel has a better path to their gateways.
 fn moved_gateway(stage: &mut Stage) {
-    // When this route is back, the role has heard of all others, and its requests for them are answered.
+    // Once this route is restored, the role has seen all other events and its requests have completed.
     let catch_up = |stage: &Stage| {
         stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
@@ -130,7 +130,7 @@ fn moved_gateway(stage: &mut Stage) {
         catch_up(stage);
         wait_routes(stage, |routes| !routes.contains("wan1"));
     }
-    // The copies of a process that did not know the way.
+    // Add the duplicates that a process would create if it did not know the device.
     stage.shell(
         "ip route prepend default via 203.0.113.9 proto 18 \
          && ip route prepend 2001:db8:5::/64 via 2001:db8:4::9 proto 18",
@@ -140,11 +140,11 @@ fn moved_gateway(stage: &mut Stage) {
     wait_routes(stage, str::is_empty);
 }
 
-/// The routes are requested again when an IPv4 address goes.
-fn chosen_way(stage: &mut Stage) {
+/// The routes are requested again when an IPv4 address is removed.
+fn chosen_path(stage: &mut Stage) {
     move_gateways(stage);
     stage.shell("ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
-    // When this one is back for the second time, the requests for the others are answered.
+    // Once this route is restored for the second time, the requests for the others have completed.
     for _ in 0..2 {
         stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
@@ -170,7 +170,7 @@ fn moved_subnet(stage: &mut Stage) {
     }
 }
 
-/// A default route without a gateway leads to every gateway.
+/// A default route without a gateway makes every gateway reachable.
 fn tunnel(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add default dev wan2";
@@ -184,7 +184,8 @@ fn tunnel(stage: &mut Stage) {
     }
 }
 
-/// Only the default route leads to the second gateway: when that one has moved, the address has been noticed.
+/// The second gateway is reachable only by the default route. Once its route has moved, the daemon has seen the new
+/// address.
 fn on_link_by_route(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add 2001:db8:4::/64 dev wan1; ip -6 route add default dev wan1";
@@ -201,12 +202,13 @@ fn on_link_by_route(stage: &mut Stage) {
     });
 }
 
-/// Behind that of the VMAC, `arp_filter` would keep the interface from answering for the machine's address.
+/// If the VMAC's subnet route came first, `arp_filter` would keep the interface from replying for the machine's
+/// address.
 fn parent_first(stage: &mut Stage) {
     let wait_order = |stage: &Stage| {
-        let ways = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
+        let devices = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
         until("the parent comes first", || {
-            satisfies(ways(), |it| it.lines().eq(["eth0", "vrrp.51"]))
+            satisfies(devices(), |it| it.lines().eq(["eth0", "vrrp.51"]))
         });
     };
     let add = "ip address add 203.0.113.1/24 dev eth0";
@@ -220,8 +222,8 @@ fn parent_first(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.200"));
 }
 
-/// The VMAC is the best way to the gateway while it has its address.
-fn stranded(stage: &mut Stage) {
+/// The VMAC is the best path to the gateway while it has its address.
+fn static_on_vmac(stage: &mut Stage) {
     let line = "ip address add 2001:db8:4::1/64 dev eth0 metric 500 nodad";
     stage.lab.node(1).command(line).expect("ip");
     let config = CONFIG.replace("198.51.100.100/24", "2001:db8:4::100/64");
@@ -234,7 +236,7 @@ fn stranded(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("eth0") && !routes.contains("vrrp.51"));
 }
 
-/// The address on the cable is lost too, and last.
+/// The address on the dead interface is removed too, after the other one.
 fn dead_cable(stage: &mut Stage) {
     stage.start(&with(
         "dont_track_primary\nvirtual_ipaddress_excluded {\n 203.0.113.100 dev lo\n 203.0.113.101\n}\n\
@@ -247,7 +249,7 @@ fn dead_cable(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
 }
 
-/// The first role does not see the removal; the second one puts the address back, and dies before it tells.
+/// The first role does not see the removal. The second restores the address, and dies before it runs the notify script.
 fn dead_role(stage: &mut Stage) {
     stage.start(&with(
         "notify_master \"/bin/sh -c 'ip route add 203.0.113.9 dev lo src 198.51.100.100 proto 18'\" root",
@@ -300,14 +302,14 @@ fn uplinks(stage: &mut Stage) {
         |via: &str| format!("nexthop {via} dev wan1 nexthop {via} dev wan2 nexthop {via} dev wan3");
     let routes = format!("203.0.113.0/24 {}\n2001:db8:5::/64 {}", hops(""), hops("via fe80::9"));
     stage.start(&with(&format!("virtual_routes {{\n{routes}\n}}")));
-    let lead_over = |names: [usize; 3]| {
+    let has_hops = |names: [usize; 3]| {
         move |routes: &str| ["wan1", "wan2", "wan3"].map(|it| routes.matches(it).count()) == names
     };
-    wait_routes(stage, lead_over([2, 2, 2]));
+    wait_routes(stage, has_hops([2, 2, 2]));
     stage.shell("ip link del wan3");
-    wait_routes(stage, lead_over([2, 2, 0]));
+    wait_routes(stage, has_hops([2, 2, 0]));
     stage.shell("ip link del wan1");
-    wait_routes(stage, lead_over([0, 2, 0]));
+    wait_routes(stage, has_hops([0, 2, 0]));
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
 }
@@ -317,7 +319,7 @@ fn usable_uplinks(stage: &mut Stage) {
     let add =
         |n: u8| format!("ip link add wan{n} type veth peer name far{n}; ip link set far{n} up");
     let address = |n: u8| format!("ip address add 203.0.113.{n}1/29 dev wan{n}");
-    let lead_over = |names: [usize; 2]| {
+    let has_hops = |names: [usize; 2]| {
         move |routes: &str| ["wan1", "wan2"].map(|it| routes.matches(it).count()) == names
     };
     stage.shell(
@@ -328,7 +330,7 @@ fn usable_uplinks(stage: &mut Stage) {
          default metric 9 nexthop via 203.0.113.12 nexthop via 203.0.113.22\n\
          2001:db8:5::/64 nexthop via fe80::9 dev wan1 nexthop via fe80::9 dev wan2 no_track\n}",
     ));
-    wait_routes(stage, lead_over([0, 3]));
+    wait_routes(stage, has_hops([0, 3]));
     for (line, hops) in [
         ("ip link set wan1 up", [3, 3]),
         ("ip link del wan1", [0, 3]),
@@ -337,13 +339,13 @@ fn usable_uplinks(stage: &mut Stage) {
         ("ip link set wan2 down", [3, 0]),
     ] {
         stage.shell(line);
-        wait_routes(stage, lead_over(hops));
+        wait_routes(stage, has_hops(hops));
     }
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
 }
 
-/// Hosters give a machine an address without a subnet, and a route to its gateway.
+/// Hosting providers give a machine an address without a subnet, and a route to its gateway.
 fn routed_gateway(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done
         ip address add 203.0.113.11/29 dev wan1 && ip route add 203.0.113.22 dev wan2";
@@ -354,7 +356,7 @@ fn routed_gateway(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("wan1") && routes.contains("wan2"));
 }
 
-/// The second static address becomes the first, and the virtual one behind it need not move.
+/// The second static address becomes the primary, so the virtual one does not have to be re-added.
 fn static_address(stage: &mut Stage) {
     stage.shell("ip link add wan up type veth peer name far && ip link set far up");
     let first = "203.0.113.1/24 dev wan\n";
@@ -371,9 +373,9 @@ fn static_address(stage: &mut Stage) {
     assert!(routes.contains("203.0.113.128/25"), "{routes}");
 }
 
-/// A BACKUP has another default route than a MASTER, whose routes stay a moment for its successor.
-fn after_giving_way(stage: &mut Stage) {
-    // Each address makes the moment longer.
+/// A BACKUP has a different default route than a MASTER, whose routes linger briefly for its successor.
+fn after_yielding(stage: &mut Stage) {
+    // More addresses make them linger longer.
     let more: String = (1..=250).map(|last| format!("203.0.113.{last}/32\n")).collect();
     stage.start(&with(&format!(
         "virtual_ipaddress_excluded {{\n{more}}}\nvirtual_routes {{\n default via 198.51.100.254\n}}\n\
@@ -386,7 +388,7 @@ fn after_giving_way(stage: &mut Stage) {
     assert_eq!(until("the script has run", status), "0\n");
 }
 
-/// A and B are a group, and give way before C. The addresses of A stay longest.
+/// A and B are a group, and yield before C. The addresses of A linger longest.
 fn beside_lingering(stage: &mut Stage) {
     let more: String = (1..=500).map(|last| format!("2001:db8::1:{last}/128\n")).collect();
     let other = |name: &str, id: u8| {
@@ -401,16 +403,17 @@ fn beside_lingering(stage: &mut Stage) {
         "global_defs {{\n vrrp_notify_fifo /run/fifo\n vrrp_notify_fifo_script \"/bin/sh /run/reader\" root\n}}\n\
          vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n{a}{b}{c}"
     ));
-    let told = |stage: &Stage| stage.lab.read(1, "/run/lines");
-    until("all become MASTER", || told(stage).matches("MASTER").nth(3).map(drop));
-    let before = told(stage).len();
+    let fifo_lines = |stage: &Stage| stage.lab.read(1, "/run/lines");
+    until("all become MASTER", || fifo_lines(stage).matches("MASTER").nth(3).map(drop));
+    let before = fifo_lines(stage).len();
     stage.start_second(&format!("{CONFIG}{b}{c}").replace("priority 200", "priority 250"));
-    let all = || Some(told(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
+    let all =
+        || Some(fifo_lines(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
     let lines = until("all become BACKUP", all);
     assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
 }
 
-/// A route with the protocol `static` does not show whose it is.
+/// A route with the protocol `static` does not show who added it.
 fn similar(stage: &mut Stage) {
     stage.start(&with(
         "virtual_routes {\n 203.0.113.1 dev eth0 protocol 4\n 203.0.113.2 dev eth0\n}",
@@ -420,7 +423,7 @@ fn similar(stage: &mut Stage) {
         let route = format!("203.0.113.1 dev {other}");
         stage.shell(&format!("ip route prepend {route} && ip route del {route}"));
     }
-    // When this one is back, the daemon has heard of the others.
+    // Once this route is restored, the daemon has seen the other events.
     stage.shell("ip route del 203.0.113.2");
     wait_routes(stage, |routes| routes.contains("203.0.113.2"));
     stage.reload(CONFIG);
@@ -441,11 +444,11 @@ fn untracked(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.lines().count() == 2);
 }
 
-/// A rule with the protocol `static` does not show whose it is.
+/// A rule with the protocol `static` does not show who added it.
 fn similar_rule(stage: &mut Stage) {
-    let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
-        let is_so = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == is_there);
-        until(&format!("{table} is there: {is_there}"), is_so);
+    let wait_rule = |stage: &Stage, table: &str, exists: bool| {
+        let matches = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == exists);
+        until(&format!("{table} is there: {exists}"), matches);
     };
     stage.start(&with(
         "virtual_rules {\n fwmark 1 table 77 priority 9 protocol 4\n fwmark 2 table 78 priority 10\n}",
@@ -455,7 +458,7 @@ fn similar_rule(stage: &mut Stage) {
         let rule = format!("fwmark 1 table 77 priority 9 {other}");
         stage.shell(&format!("ip rule add {rule} && ip rule del {rule}"));
     }
-    // When this one is back, the daemon has heard of the others.
+    // Once this rule is restored, the daemon has seen the other events.
     stage.shell("ip rule del priority 10");
     wait_rule(stage, "lookup 78", true);
     stage.reload(CONFIG);
@@ -476,7 +479,7 @@ fn other_form(stage: &mut Stage) {
     until("all routes and rules are set", are_set);
     stage.shell("for n in 1 2 3; do ip rule del priority $n; ip route del 203.0.113.$n; done");
     stage.shell("ip route del 2001:db8:5::1; ip route del 2001:db8:5::2");
-    // When this one is back, the daemon has heard of the others.
+    // Once this route is restored, the daemon has seen the other events.
     stage.shell("ip route del 203.0.113.9");
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
     let left = stage.shell(list);

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::api::{READ_TOKEN as TOKEN, exchange};
-use crate::stage::{CONFIG, CONFIG_PATH, Reaped, Stage, send, text, until, until_has};
+use crate::stage::{CONFIG, CONFIG_PATH, ChildGuard, Stage, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("output_and_arguments_of_scripts_reach_only_root", scripts),
@@ -18,7 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("free_text_in_old_journals_is_not_served", old_journal),
 ];
 
-/// What every secret of these tests contains.
+/// Every secret in these tests contains this text.
 const SECRET: &str = "Plum7";
 
 const API: &str = "global_defs {\n api_listen 9112\n api_token /run/token\n script_user root\n}\n";
@@ -28,7 +28,7 @@ fn start(stage: &mut Stage, config: &str) {
     stage.start(&format!("{API}{config}"));
 }
 
-/// The body of the response to a request over TCP, with the token that allows most.
+/// The body of the response to a request over TCP, with the most privileged token.
 fn over_tcp(stage: &Stage, request: &str) -> String {
     let stream = stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
     let headers = format!("Connection: close\r\nAuthorization: Bearer {TOKEN}\r\n");
@@ -45,7 +45,7 @@ pub(crate) fn on_terminal(stage: &Stage, arguments: &str) -> (Option<i32>, Strin
     named_on_terminal(stage, "standfast", arguments)
 }
 
-/// The same for the program under another name.
+/// As [`on_terminal`], with the program under another name.
 pub(crate) fn named_on_terminal(
     stage: &Stage,
     name: &str,
@@ -66,7 +66,7 @@ fn assert_not_served(stage: &Stage) {
     }
 }
 
-/// Waits for this text in a journal, and then looks for secrets everywhere.
+/// Waits for this text in a journal, and then checks that no output contains a secret.
 #[track_caller]
 fn assert_not_published(stage: &Stage, role: &str, last: &str) {
     let journal = until_has(last, || stage.lab.read(1, &format!("/run/lib/{role}.journal")));
@@ -126,7 +126,7 @@ fn haproxy_cfg(stage: &mut Stage) {
         stage.write("/run/haproxy.cfg", &text);
     };
     with("");
-    let mut proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let mut proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let pid = proxy.0.id().cast_signed();
     let wait_status = |part| until_has(part, || over_tcp(stage, "GET /v1/status"));
     wait_status("\"web\"");
@@ -148,7 +148,7 @@ fn haproxy_cfg(stage: &mut Stage) {
     assert!(text(&checked.stderr).contains("Plum7c"));
 
     send(pid, Signal::SIGTERM);
-    until("it stops", || proxy.0.try_wait().ok().flatten());
+    until("the proxy exits", || proxy.0.try_wait().ok().flatten());
     let mut log = String::new();
     proxy.0.stderr.take().expect("a pipe").read_to_string(&mut log).expect("its log");
     assert!(log.contains("parsing [/run/haproxy.cfg:6]") && !log.contains(SECRET), "{log}");
@@ -169,13 +169,13 @@ fn changes(stage: &mut Stage) {
         stage.write(&format!("{directory}/keys.map"), &format!("{secret}c {secret}d\n"));
     };
     write("/run", "Plum7old", "");
-    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let _proxy = ChildGuard(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let runs = || as_root(stage, &["plan", "haproxy.cfg"]) == "nothing would change\n";
     until("the proxy starts", runs);
     stage.lab.node(1).command("mkdir /run/new").expect("a directory");
 
     let apply = "apply new/haproxy.cfg new/keys.map";
-    // Each stream counts by itself: the other one is a terminal here.
+    // Each output stream is checked separately; the other one is a terminal here.
     let assert_hidden = |arguments: &str, parts: &[&str]| {
         let (_, shown) = on_terminal(stage, arguments);
         let logged = stage.lab.read(1, "/run/log");

@@ -14,7 +14,7 @@ use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Nothing takes longer on a busy machine.
+/// A timeout that is long enough for a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 /// The virtual address of [`CONFIG`].
 pub(crate) const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100));
@@ -59,7 +59,7 @@ pub(crate) fn until_has(part: &str, output: impl Fn() -> String) -> String {
     until(part, || contains(output(), part))
 }
 
-/// A machine, n1, in a network of its own, and another one for those who need it.
+/// A private network with the machine n1, and n2 for tests that need a peer.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
     subject: Subject,
@@ -81,7 +81,7 @@ impl Stage {
         self.wait_vip();
     }
 
-    /// Starts the daemon in the foreground with these options and waits for nothing.
+    /// Starts the daemon in the foreground with these options, without waiting for it.
     pub(crate) fn launch(&mut self, config: &str, options: &[&str]) {
         self.lab.start_with(1, &self.subject, config, options).expect("a process");
     }
@@ -113,16 +113,16 @@ impl Stage {
 
     pub(crate) fn wait_vip(&self) {
         let at = self.lab.wait_address(1, VIP, true, Duration::ZERO, LIMIT);
-        assert!(at.is_some(), "the address did not come");
+        assert!(at.is_some(), "the address was not added");
     }
 
     pub(crate) fn wait_no_vip(&self) {
         until("the address is removed", || !self.lab.holds(1, VIP));
     }
 
-    /// How often the address was taken away since the laboratory was built.
+    /// How often the address has been removed from n1 since the lab was built.
     pub(crate) fn removals(&self) -> usize {
-        self.lab.changes().look(|all| {
+        self.lab.changes().with_entries(|all| {
             all.iter().filter(|c| c.node == "n1" && c.address == VIP && !c.added).count()
         })
     }
@@ -130,7 +130,7 @@ impl Stage {
     /// Waits for the next advert.
     pub(crate) fn wait_advert(&self) {
         let advert = self.lab.wait_advert(1, self.lab.now(), LIMIT, |_| true);
-        assert!(advert.is_some(), "it does not advertise");
+        assert!(advert.is_some(), "the daemon sends no advert");
     }
 
     /// Starts a daemon on the other machine, n2, and waits until it is BACKUP.
@@ -142,7 +142,7 @@ impl Stage {
     /// Waits for the exit status of the daemon.
     pub(crate) fn exit_status(&self) -> i32 {
         let status = self.daemon().wait_exit(LIMIT).expect("the daemon ends");
-        status.code().expect("no signal ended it")
+        status.code().expect("an exit code")
     }
 
     /// Stops the daemon as an init system does.
@@ -151,7 +151,7 @@ impl Stage {
         self.exit_status()
     }
 
-    /// Writes the configuration and sends SIGHUP. Returns when.
+    /// Writes the configuration and sends SIGHUP. Returns the time.
     pub(crate) fn reload(&self, config: &str) -> Duration {
         self.write(CONFIG_PATH, config);
         let now = self.lab.now();
@@ -164,7 +164,7 @@ impl Stage {
         if !text.starts_with("#!") {
             return self.lab.write(1, path, text).expect("a file");
         }
-        let target = self.lab.node(1).outside(path);
+        let target = self.lab.node(1).outer_path(path);
         let draft = target.with_extension("new");
         std::fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
         testkit::write_script(&draft, text);
@@ -172,7 +172,7 @@ impl Stage {
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
-        self.lab.node(1).outside(path).exists()
+        self.lab.node(1).outer_path(path).exists()
     }
 
     /// The number in a pid file, once there is one.
@@ -180,7 +180,7 @@ impl Stage {
         until(&format!("a number in {path}"), || self.lab.read(1, path).trim().parse())
     }
 
-    /// The role's process, once it is another one than `before`.
+    /// Waits for a role whose pid differs from `before`, and returns that pid.
     pub(crate) fn wait_role(&self, before: Option<i32>) -> i32 {
         let other = || self.daemon().roles().into_iter().find(|pid| Some(*pid) != before);
         until("a role starts", other)
@@ -192,10 +192,10 @@ impl Stage {
         self.lab.node(1).shell(line).expect("the command succeeds")
     }
 
-    /// Runs the program by a name and returns what came out.
+    /// Runs the program under this name and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Output {
         let child = self.spawn(name, arguments, &[]);
-        let mut child = Reaped(child);
+        let mut child = ChildGuard(child);
         let what = format!("{name} {arguments:?} ends");
         let status = until(&what, || child.0.try_wait().ok().flatten());
         let (mut out, mut err) = (Vec::new(), Vec::new());
@@ -209,7 +209,7 @@ impl Stage {
         Output { status, stdout: out, stderr: err }
     }
 
-    /// Starts the program by a name, in `/run`.
+    /// Starts the program under this name, in `/run`.
     pub(crate) fn spawn(
         &self,
         name: &str,
@@ -236,16 +236,16 @@ impl Stage {
         spawned.expect("a process")
     }
 
-    /// `standfast` with `--json`, as a value.
-    pub(crate) fn ask(&self, words: &[&str]) -> serde_json::Value {
+    /// Runs `standfast` with `--json` and parses its output.
+    pub(crate) fn query(&self, words: &[&str]) -> serde_json::Value {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
         assert!(output.status.success(), "{words:?}: {}", text(&output.stderr));
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// Likewise, if there is an answer.
-    pub(crate) fn try_ask(&self, words: &[&str]) -> Option<serde_json::Value> {
+    /// As [`Self::query`], but returns `None` if the command fails.
+    pub(crate) fn try_query(&self, words: &[&str]) -> Option<serde_json::Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let output = self.run("standfast", &words);
         output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
@@ -253,41 +253,40 @@ impl Stage {
 }
 
 /// A child that does not outlive its test.
-pub(crate) struct Reaped(pub(crate) Child);
+pub(crate) struct ChildGuard(pub(crate) Child);
 
-impl Drop for Reaped {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// The process cannot end while the result lives, as if one of its threads waited for a disk: that thread has a
-/// tracer (`PTRACE_SEIZE`) that takes no notice of its end, and stops it while the descriptors are still open
-/// (`PTRACE_O_TRACEEXIT`).
-pub(crate) fn hold(pid: i32) -> Reaped {
+/// Prevents the process from exiting until the result is dropped, as if one of its threads waited for a disk. A tracer
+/// (`PTRACE_SEIZE`) stops that thread while its descriptors are still open (`PTRACE_O_TRACEEXIT`), and never reaps it.
+pub(crate) fn hold(pid: i32) -> ChildGuard {
     const TRACER: &str = r#"require "syscall.ph";
         my ($thread) = grep { $_ != $ARGV[0] } map { s,.*/,,r } glob "/proc/$ARGV[0]/task/*";
         syscall(SYS_ptrace(), 0x4206, 0 + $thread, 0, 0x40) == 0 or die $!;
         print "held"; close STDOUT; sleep 120"#;
     let mut perl = Command::new("perl");
     perl.args(["-e", TRACER, &pid.to_string()]).stdout(Stdio::piped());
-    let mut tracer = Reaped(perl.spawn().expect("perl"));
-    let said = std::io::read_to_string(tracer.0.stdout.take().expect("a pipe"));
-    assert_eq!(said.expect("its output"), "held");
+    let mut tracer = ChildGuard(perl.spawn().expect("perl"));
+    let output = std::io::read_to_string(tracer.0.stdout.take().expect("a pipe"));
+    assert_eq!(output.expect("its output"), "held");
     tracer
 }
 
-/// While the result lives, this call to the system fails in the process and in those that it starts.
-pub(crate) fn deny(pid: i32, call: &str) -> Reaped {
+/// Makes this system call fail in the process and its children until the result is dropped.
+pub(crate) fn deny(pid: i32, call: &str) -> ChildGuard {
     inject(pid, &format!("{call}:error=ENFILE"))
 }
 
-/// The same for anything that `strace` can inject.
-pub(crate) fn inject(pid: i32, what: &str) -> Reaped {
+/// As [`deny`], for any fault that `strace` can inject.
+pub(crate) fn inject(pid: i32, what: &str) -> ChildGuard {
     let fault = format!("inject={what}");
     let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &pid.to_string()];
-    let tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
+    let tracer = ChildGuard(Command::new("strace").args(words).spawn().expect("strace"));
     let all_traced = || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
         let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
@@ -303,7 +302,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 
 /// Sends a signal. After `SIGSTOP` it waits until all threads have stopped, which `kill` does not.
 pub(crate) fn send(pid: i32, signal: Signal) {
-    kill(Pid::from_raw(pid), signal).expect("the process is there");
+    kill(Pid::from_raw(pid), signal).expect("the process exists");
     if signal != Signal::SIGSTOP {
         return;
     }
@@ -315,7 +314,7 @@ pub(crate) fn send(pid: i32, signal: Signal) {
     until(&format!("process {pid} stops"), has_stopped);
 }
 
-/// Waits until a process is gone; one that nobody has reaped yet counts as gone.
+/// Waits until a process has exited. A zombie counts as exited.
 pub(crate) fn wait_gone(pid: i32) {
     let gone = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

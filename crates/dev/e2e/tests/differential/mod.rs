@@ -31,21 +31,21 @@ use lab::subject::Subject;
 
 use self::stage::Stage;
 
-/// A scenario: what it needs, and its play.
+/// A test and the lab that it needs.
 pub(crate) struct Scenario {
     name: &'static str,
     plan: Plan,
-    /// With Keepalived's defects some scenarios make sense for some pairs only.
+    /// Selects the pairs of programs to test. Keepalived's defects rule out some pairs.
     pairs: fn(&Subject, &Subject) -> bool,
-    play: fn(&mut Stage),
+    body: fn(&mut Stage),
     /// n1 runs scripts.
     scripts: bool,
 }
 
 impl Scenario {
     /// Two machines with one link.
-    pub(crate) const fn new(name: &'static str, play: fn(&mut Stage)) -> Self {
-        Self { name, plan: Plan { nodes: 2, links: 1 }, pairs: |_, _| true, play, scripts: false }
+    pub(crate) const fn new(name: &'static str, body: fn(&mut Stage)) -> Self {
+        Self { name, plan: Plan { nodes: 2, links: 1 }, pairs: |_, _| true, body, scripts: false }
     }
 
     /// More links per machine.
@@ -67,13 +67,13 @@ impl Scenario {
         self
     }
 
-    /// Only with ours on both sides: Keepalived 2.2.7 has nothing to compare with.
+    /// Runs only with Standfast on both nodes, because Keepalived 2.2.7 lacks the feature.
     pub(crate) const fn standfast_only(mut self) -> Self {
         self.pairs = |first, second| first.is_standfast() && second.is_standfast();
         self
     }
 
-    /// Only with ours on n1 and Keepalived on n2.
+    /// Runs only with Standfast on n1 and Keepalived on n2.
     pub(crate) const fn beside_keepalived(mut self) -> Self {
         self.pairs = |first, second| first.is_standfast() && !second.is_standfast();
         self
@@ -117,7 +117,7 @@ fn tests() -> Outcome<Vec<Test>> {
             for (first, second) in pairs().filter(|(first, it)| (scenario.pairs)(first, it)) {
                 let name = format!("{family}::{} ({first}, {second})", scenario.name);
                 let pair = (first.clone(), second.clone());
-                let test = Test::new(name, move || play(scenario, &pair.0, &pair.1))
+                let test = Test::new(name, move || run_scenario(scenario, &pair.0, &pair.1))
                     .has_standfast(first.is_standfast() || second.is_standfast())
                     .needs_root(scenario.scripts && !first.is_standfast());
                 tests.push(test);
@@ -127,8 +127,8 @@ fn tests() -> Outcome<Vec<Test>> {
     Ok(tests)
 }
 
-fn play(scenario: &Scenario, first: &Subject, second: &Subject) -> Outcome {
+fn run_scenario(scenario: &Scenario, first: &Subject, second: &Subject) -> Outcome {
     let mut stage = Stage::build(scenario.plan, first, second)?;
-    let played = e2e::catch(|| (scenario.play)(&mut stage));
-    Ok(played.map_err(|message| format!("{message}\n{}", stage.lab.story()))?)
+    let result = e2e::catch(|| (scenario.body)(&mut stage));
+    Ok(result.map_err(|message| format!("{message}\n{}", stage.lab.diagnostics()))?)
 }

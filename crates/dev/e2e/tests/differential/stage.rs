@@ -4,28 +4,28 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lab::crafted::{self, CraftedAdvert};
 use lab::journal::{contains, eventually};
 use lab::packet::{Advert, Packet};
 use lab::subject::Subject;
-use lab::voice::{self, Call};
 use lab::{Lab, LabError, Plan};
 
 use crate::differential::conf::Conf;
 use crate::differential::differences::{Difference, shows};
 
-/// How much later than the protocol says something may happen, on a loaded machine.
+/// How much later than specified an event may happen on a loaded machine.
 pub(crate) const SLACK: Duration = Duration::from_millis(1500);
 
 /// Both programs log this when they have started.
 const READY: &str = "Startup complete";
 
-/// How long that may take on a loaded machine.
+/// How long the startup may take on a loaded machine.
 const STARTUP: Duration = Duration::from_secs(20);
 
-/// How much earlier: our reading of clocks, and the protocol's rounding.
+/// How much earlier than specified an event may appear, because of clock readings and the protocol's rounding.
 const EARLY: Duration = Duration::from_millis(40);
 
-/// A laboratory and who plays in it: `first` on n1 (and n3), `second` on n2.
+/// A lab and its programs: `first` on n1 (and n3), `second` on n2.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
     pub(crate) first: Subject,
@@ -33,25 +33,25 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// One stage is built at a time. That spreads the starts of the daemons, which take most of the
-    /// processor time, and slows them down on a busy machine.
+    /// Builds one stage at a time. This staggers the daemons' starts, which use most of the CPU time, and slows them
+    /// down on a busy machine.
     pub(crate) fn build(plan: Plan, first: &Subject, second: &Subject) -> Result<Self, LabError> {
         static BUILDING: Mutex<()> = Mutex::new(());
         let _turn = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(Self { lab: Lab::build(plan)?, first: first.clone(), second: second.clone() })
     }
 
-    /// The program that plays this machine.
+    /// The program of this machine.
     pub(crate) fn subject(&self, node: usize) -> Subject {
         if node == 2 { self.second.clone() } else { self.first.clone() }
     }
 
-    /// Whether `fast_takeover on` works: both programs must know that.
-    pub(crate) fn watches(&self) -> bool {
-        [&self.first, &self.second].iter().all(|it| shows(it, Difference::WatchesByBfd))
+    /// Whether `fast_takeover on` has an effect, which requires both programs to support it.
+    pub(crate) fn uses_bfd(&self) -> bool {
+        [&self.first, &self.second].iter().all(|it| shows(it, Difference::MonitorsByBfd))
     }
 
-    /// Starts the machine's program and waits until it is ready; returns when it was started.
+    /// Starts the machine's program and waits until it is ready. Returns the start time.
     #[track_caller]
     pub(crate) fn start(&mut self, node: usize, conf: &Conf) -> Duration {
         self.start_text(node, &conf.to_string())
@@ -62,26 +62,25 @@ impl Stage {
     pub(crate) fn start_text(&mut self, node: usize, text: &str) -> Duration {
         let subject = self.subject(node);
         let started = self.lab.start(node, &subject, text).expect("the daemon").started();
-        self.log(node, READY, started, STARTUP);
+        self.wait_log(node, READY, started, STARTUP);
         started
     }
 
-    /// As [`took`], from the start of the machine's program until `at`. The time that it needed to become
-    /// ready is no part of the protocol.
+    /// Like [`assert_duration`], from the start of the machine's program until `at`. Allows for startup time.
     #[track_caller]
-    pub(crate) fn took_since_start(&self, node: usize, at: Duration, ideal: Duration) {
+    pub(crate) fn assert_duration_since_start(&self, node: usize, at: Duration, ideal: Duration) {
         let started = self.lab.daemon(node).started();
-        let startup = self.log(node, READY, started, STARTUP) - started;
-        took_within(at - started, ideal, SLACK + startup);
+        let startup = self.wait_log(node, READY, started, STARTUP) - started;
+        assert_duration_within(at - started, ideal, SLACK + startup);
     }
 
-    /// The machine's program has started and listens.
+    /// Waits until the machine's program has entered BACKUP.
     #[track_caller]
-    pub(crate) fn ready(&self, node: usize, since: Duration) {
-        self.log(node, "Entering BACKUP STATE", since, Duration::from_secs(2));
+    pub(crate) fn wait_backup(&self, node: usize, since: Duration) {
+        self.wait_log(node, "Entering BACKUP STATE", since, Duration::from_secs(2));
     }
 
-    /// Ends the machine's program the planned way; returns when the signal was sent.
+    /// Stops the machine's program gracefully. Returns the time of the signal.
     #[track_caller]
     pub(crate) fn stop(&self, node: usize) -> Duration {
         let at = self.lab.now();
@@ -91,9 +90,9 @@ impl Stage {
         at
     }
 
-    /// The address appears on the machine after `since`, within `limit` and the slack.
+    /// Waits until the address is added to the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
-    pub(crate) fn gets(
+    pub(crate) fn wait_acquired(
         &self,
         node: usize,
         address: &str,
@@ -106,9 +105,9 @@ impl Stage {
             .unwrap_or_else(|| panic!("n{node} did not get {address} within {limit:?} + slack"))
     }
 
-    /// The address vanishes from the machine after `since`, within `limit` and the slack.
+    /// Waits until the address is removed from the machine after `since`, for at most `limit` plus the slack.
     #[track_caller]
-    pub(crate) fn loses(
+    pub(crate) fn wait_released(
         &self,
         node: usize,
         address: &str,
@@ -121,19 +120,19 @@ impl Stage {
             .unwrap_or_else(|| panic!("n{node} did not lose {address} within {limit:?} + slack"))
     }
 
-    /// The machine has the address now, or has not. The kernel is asked: the laboratory's journal may lag.
+    /// Asserts whether the machine has the address now. This queries the kernel, because the lab's journal may lag.
     #[track_caller]
-    pub(crate) fn holds(&self, node: usize, address: &str, expected: bool) {
+    pub(crate) fn assert_holds(&self, node: usize, address: &str, expected: bool) {
         let shown = self.lab.node(node).command(&format!("ip -o address show to {address}"));
         let holds = !shown.expect("ip").is_empty();
         assert_eq!(holds, expected, "whether n{node} holds {address}");
     }
 
-    /// The address was never added to the machine, or removed from it, since `since`.
+    /// Asserts that the address was neither added to nor removed from the machine since `since`.
     #[track_caller]
-    pub(crate) fn quiet(&self, node: usize, address: &str, since: Duration) {
+    pub(crate) fn assert_unchanged(&self, node: usize, address: &str, since: Duration) {
         let (name, address) = (self.lab.node(node).name().to_owned(), ip(address));
-        let change = self.lab.changes().look(|changes| {
+        let change = self.lab.changes().with_entries(|changes| {
             changes
                 .iter()
                 .find(|it| it.node == name && it.address == address && it.at >= since)
@@ -142,9 +141,9 @@ impl Stage {
         assert!(change.is_none(), "{address} moved on n{node}: {change:?}");
     }
 
-    /// An advertisement of the machine that `wanted` accepts, sent after `since`.
+    /// Waits for an advertisement from the machine that `wanted` accepts, sent after `since`.
     #[track_caller]
-    pub(crate) fn advert(
+    pub(crate) fn wait_advert(
         &self,
         node: usize,
         since: Duration,
@@ -157,7 +156,7 @@ impl Stage {
             .unwrap_or_else(|| panic!("no advertisement of n{node} with {what} within {limit:?}"))
     }
 
-    /// When the machine sent its last advertisement that was not a farewell before `before`.
+    /// The time of the machine's last advertisement with a non-zero priority before `before`.
     #[track_caller]
     pub(crate) fn last_advert(&self, node: usize, before: Duration) -> Duration {
         let all = self.lab.adverts(node, Duration::ZERO);
@@ -165,10 +164,10 @@ impl Stage {
         last.unwrap_or_else(|| panic!("n{node} never advertised")).0
     }
 
-    /// Lets `cycles` advertisements of the machine pass, so that what should not happen had its
-    /// chance to happen; bounded by three times their interval.
+    /// Waits until the machine has sent `cycles` advertisements, so that an unwanted event has time to happen. The
+    /// timeout is three times their expected duration.
     #[track_caller]
-    pub(crate) fn pass(&self, node: usize, cycles: usize, interval: Duration) {
+    pub(crate) fn wait_adverts(&self, node: usize, cycles: usize, interval: Duration) {
         let since = self.lab.now();
         let name = self.lab.node(node).name();
         let limit = interval * u32::try_from(cycles).expect("few") * 3 + SLACK;
@@ -180,18 +179,18 @@ impl Stage {
                 .count();
             (count >= cycles).then_some(())
         });
-        assert!(seen.is_some(), "n{node} sent no {cycles} advertisements within {limit:?}");
+        assert!(seen.is_some(), "n{node} sent fewer than {cycles} advertisements within {limit:?}");
     }
 
-    /// Lets one advertisement of anybody pass, as a clock.
+    /// Waits for one advertisement from any machine.
     #[track_caller]
-    pub(crate) fn pass_any(&self, interval: Duration) {
+    pub(crate) fn wait_any_advert(&self, interval: Duration) {
         let since = self.lab.now();
         let seen = self.lab.frames().wait(interval * 3 + SLACK, |frames| {
             let mut later = frames.iter().filter(|it| it.at > since);
             later.any(|it| matches!(it.packet, Packet::Advert(_))).then_some(())
         });
-        assert!(seen.is_some(), "nobody advertised for {:?}", self.lab.now() - since);
+        assert!(seen.is_some(), "no node advertised for {:?}", self.lab.now() - since);
     }
 
     /// Pulls the cable and waits until the machine's kernel has seen it.
@@ -202,18 +201,18 @@ impl Stage {
         eventually("the carrier is lost", SLACK, || contains(link(), "NO-CARRIER"));
     }
 
-    /// The client's machine sends an advertisement; returns when.
+    /// Sends an advertisement from the client's machine. Returns the time.
     #[track_caller]
-    pub(crate) fn calls(&self, call: &Call) -> Duration {
+    pub(crate) fn send_advert(&self, advert: &CraftedAdvert) -> Duration {
         let at = self.lab.now();
         let source = Ipv4Addr::new(198, 51, 100, 9);
-        voice::call(self.lab.client(), source, call, 1).expect("send");
+        crafted::send(self.lab.client(), source, advert, 1).expect("send");
         at
     }
 
-    /// A line that contains `text` in the machine's log.
+    /// Waits for a line that contains `text` in the machine's log.
     #[track_caller]
-    pub(crate) fn log(
+    pub(crate) fn wait_log(
         &self,
         node: usize,
         text: &str,
@@ -226,7 +225,7 @@ impl Stage {
 
     /// Waits until a file of the machine has content that `wanted` accepts.
     #[track_caller]
-    pub(crate) fn file<R>(
+    pub(crate) fn wait_file<R>(
         &self,
         node: usize,
         path: &str,
@@ -240,14 +239,14 @@ impl Stage {
     }
 }
 
-/// `actual` is `ideal`, a little early, or late by the slack and by the stalls of the machine.
+/// Asserts that `actual` is `ideal`, or slightly less, or more by at most the slack and the machine's stalls.
 #[track_caller]
-pub(crate) fn took(actual: Duration, ideal: Duration) {
-    took_within(actual, ideal, SLACK);
+pub(crate) fn assert_duration(actual: Duration, ideal: Duration) {
+    assert_duration_within(actual, ideal, SLACK);
 }
 
 #[track_caller]
-fn took_within(actual: Duration, ideal: Duration, slack: Duration) {
+fn assert_duration_within(actual: Duration, ideal: Duration, slack: Duration) {
     assert!(actual + EARLY >= ideal, "took {actual:?}, must not be less than {ideal:?}");
     assert!(
         actual <= ideal + slack + e2e::stalled(),
@@ -255,13 +254,12 @@ fn took_within(actual: Duration, ideal: Duration, slack: Duration) {
     );
 }
 
-/// An address from its text.
 #[track_caller]
 pub(crate) fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// Seconds.
+/// A duration in seconds.
 pub(crate) fn s(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
 }

@@ -12,18 +12,18 @@ use lab::subject::Mode;
 use nix::sys::signal::{Signal, kill};
 use tempfile::TempDir;
 
-/// Where tests keep files. It is the enclosure's own, and vanishes with it.
+/// The directory for test files. It belongs to the sandbox and disappears with it.
 pub(crate) const FILES: &str = "/run";
 
-/// It runs until this is dropped.
+/// A proxy process. It runs until this is dropped.
 pub(crate) struct Subject {
     folder: TempDir,
     process: Child,
     pub(crate) port: u16,
 }
 
-/// Another program than ours is tested.
-pub(crate) fn is_other() -> bool {
+/// Whether the program under test is HAProxy.
+pub(crate) fn is_haproxy() -> bool {
     Mode::current() != Mode::Standfast
 }
 
@@ -31,12 +31,12 @@ pub(crate) fn is_other() -> bool {
 static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
 
 impl Subject {
-    /// Starts it with a file in which `PORT` stands for the port that clients ask.
+    /// Starts the proxy. `PORT` in `config` is replaced by the port that clients connect to.
     pub(crate) fn start(name: &str, config: &str) -> Self {
         Self::start_under(name, config, "true")
     }
 
-    /// The same, after the shell commands of `limits`.
+    /// As [`Self::start`], after the shell commands in `limits`.
     pub(crate) fn start_under(name: &str, config: &str, limits: &str) -> Self {
         let prefix = format!("http2-{name}-");
         let home = TempDir::with_prefix_in(prefix, FILES).expect("a folder");
@@ -61,26 +61,30 @@ impl Subject {
             .stderr(log)
             .spawn()
             .expect("the program starts");
-        let began = Instant::now();
+        let started = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let said = || fs::read_to_string(folder.join("log")).unwrap_or_default();
-            assert!(began.elapsed() < Duration::from_secs(20), "nobody listens: {}", said());
+            let log_text = || fs::read_to_string(folder.join("log")).unwrap_or_default();
+            assert!(
+                started.elapsed() < Duration::from_secs(20),
+                "the proxy does not listen: {}",
+                log_text()
+            );
             thread::sleep(Duration::from_millis(10));
         }
         Self { folder: home, process, port }
     }
 
-    /// Asks it to end when nobody is served any more.
-    pub(crate) fn stop_softly(&self) {
+    /// Starts a soft stop.
+    pub(crate) fn soft_stop(&self) {
         self.signal(Signal::SIGUSR1);
     }
 
-    /// Asks it to end at once.
+    /// Starts a hard stop.
     pub(crate) fn stop(&self) {
         self.signal(Signal::SIGTERM);
     }
 
-    /// Replaces some words of its file, and asks it to read that again. It must have `master-worker`.
+    /// Replaces `from` with `to` in the configuration and reloads. Requires `master-worker`.
     pub(crate) fn reload(&self, from: &str, to: &str) {
         let file = self.folder.path().join("cfg");
         let config = fs::read_to_string(&file).expect("its file");
@@ -89,13 +93,14 @@ impl Subject {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(nix::unistd::Pid::from_raw(self.process.id() as i32), signal).expect("it runs");
+        kill(nix::unistd::Pid::from_raw(self.process.id() as i32), signal)
+            .expect("a running proxy");
     }
 
-    /// Whether it ends within some seconds.
-    pub(crate) fn ends(&mut self) -> bool {
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(10) {
+    /// Whether the process exits within ten seconds.
+    pub(crate) fn wait_exit(&mut self) -> bool {
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(10) {
             if matches!(self.process.try_wait(), Ok(Some(_))) {
                 return true;
             }
@@ -104,18 +109,18 @@ impl Subject {
         false
     }
 
-    /// In kB, without the pages of its program, which come and go.
+    /// Resident anonymous memory in kB. The pages of the executable are excluded because they vary.
     pub(crate) fn memory(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
-        let status = status.expect("it runs");
+        let status = status.expect("a running proxy");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         line.and_then(|it| it.trim().strip_suffix(" kB")?.parse().ok()).expect("its memory")
     }
 
-    /// Time of the processor that it took until now.
-    pub(crate) fn work(&self) -> Duration {
+    /// The CPU time used so far.
+    pub(crate) fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
-        let stat = stat.expect("it runs");
+        let stat = stat.expect("a running proxy");
         let after = stat.rsplit(')').next().unwrap_or_default();
         let ticks = after.split_ascii_whitespace().skip(11).take(2);
         Duration::from_millis(ticks.filter_map(|it| it.parse::<u64>().ok()).sum::<u64>() * 10)
