@@ -4,7 +4,7 @@
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{Reaped, Stage, send, slow_config, text, until};
+use crate::stage::{ChildGuard, Stage, send, slow_config, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_proxy_with_its_own_state_directory_starts_with_the_overrides", in_container),
@@ -30,12 +30,12 @@ const ONLY_WEB2: &str = "8082 8082 8082 8082 ";
 const CONTAINER: &str = "env STATE_DIRECTORY=/run/container";
 
 /// Starts a proxy through a command such as `env`, which executes it.
-fn start_proxy(stage: &Stage, wrapper: &str) -> Reaped {
+fn start_proxy(stage: &Stage, wrapper: &str) -> ChildGuard {
     let line = format!("exec {wrapper} /run/lab/haproxy -W -db -f /run/haproxy.cfg");
-    Reaped(stage.spawn("../../bin/sh", &["-c", &line], &[]))
+    ChildGuard(stage.spawn("../../bin/sh", &["-c", &line], &[]))
 }
 
-fn stop_proxy(mut proxy: Reaped) {
+fn stop_proxy(mut proxy: ChildGuard) {
     send(proxy.0.id() as i32, Signal::SIGTERM);
     until("the proxy exits", || proxy.0.try_wait().ok().flatten());
 }
@@ -47,7 +47,7 @@ fn first_servers(stage: &Stage) -> String {
 }
 
 /// Starts the daemon and a proxy, and disables web1.
-fn disable_web1(stage: &mut Stage, wrapper: &str) -> Reaped {
+fn disable_web1(stage: &mut Stage, wrapper: &str) -> ChildGuard {
     stage.write("/run/haproxy.cfg", PROXY);
     stage.start(&slow_config());
     stage.shell("chmod 644 /run/haproxy.cfg; chown nobody /run/standfast");
@@ -59,7 +59,7 @@ fn disable_web1(stage: &mut Stage, wrapper: &str) -> Reaped {
 }
 
 fn worker(stage: &Stage) -> Option<i32> {
-    let pid = stage.try_ask(&["status"])?["proxies"][0]["pid"].as_i64();
+    let pid = stage.try_query(&["status"])?["proxies"][0]["pid"].as_i64();
     pid.filter(|it| *it > 0).map(|it| it as i32)
 }
 
@@ -102,7 +102,7 @@ fn other_namespace(stage: &mut Stage) {
     until("the other proxy has a socket", || stage.exists(&socket).then_some(()));
     stage.start(&slow_config().replace("priority 200", "priority 200\n track_proxy"));
     stage.wait_vip();
-    assert_eq!(stage.ask(&["status"])["proxies"].as_array().map(Vec::len), Some(1));
+    assert_eq!(stage.query(&["status"])["proxies"].as_array().map(Vec::len), Some(1));
     stop_proxy(own);
     stage.wait_no_vip();
     stop_proxy(other);
