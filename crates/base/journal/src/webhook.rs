@@ -27,7 +27,6 @@ use std::rc::Rc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use probe::tls;
 use sha2::{Digest, Sha256};
 use tokio::runtime::LocalOptions;
 use tokio::sync::Notify;

@@ -8,6 +8,8 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use ::http::url::without_port;
+use ::tls::{Clients, Settings};
 use md5::{Digest, Md5};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
@@ -17,7 +19,7 @@ use crate::http::response::{Piece, Progress, Response};
 use crate::http::{self, HttpFailure, Version};
 use crate::outcome::{Cause, Failure};
 use crate::target::Target;
-use crate::tls::{self, Clients, cause};
+use crate::tls::{self, cause};
 
 const USAGE: &str = "\
 Usage: genhash COMMAND [OPTIONS]
@@ -187,10 +189,10 @@ impl Options {
         let to = self.target.to;
         let tcp = connect_tcp(&self.target).await?;
         let result = if self.tls {
-            let settings = tls::Settings { sni: self.sni, ..tls::Settings::default() };
-            let name = self.virtualhost.as_deref().map(tls::without_port);
+            let settings = Settings { sni: self.sni, ..Settings::default() };
+            let name = self.virtualhost.as_deref().map(without_port);
             let (clients, within) = (Clients::default(), self.target.timeout);
-            match clients.handshake(&settings, name, to.ip(), tcp, within).await {
+            match tls::handshake(&clients, &settings, name, to.ip(), tcp, within).await {
                 Ok(stream) => self.exchange(stream, page).await,
                 Err(cause) => Err(Trouble::Cause(cause)),
             }

@@ -14,6 +14,8 @@ pub mod response;
 use std::io;
 use std::time::Duration;
 
+use ::tls::{Clients, Settings, TlsFailure};
+use http::url::without_port;
 use serde::{Deserialize, Serialize};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
@@ -30,7 +32,7 @@ use crate::deadline::{Deadline, within};
 use crate::outcome::{Cause, Failure, Success};
 use crate::regex::Expressions;
 use crate::target::Target;
-use crate::tls::{self, TlsFailure, cause};
+use crate::tls::{self, cause};
 use response::{End, Progress, Response};
 
 /// The whole answer may take this many timeouts. The timeout itself applies to the connection, to
@@ -48,7 +50,7 @@ pub struct Http {
     /// Where.
     pub target: Target,
     /// `None`: without TLS.
-    pub tls: Option<tls::Settings>,
+    pub tls: Option<Settings>,
     /// The server name for TLS; `None`: the page's host.
     pub tls_name: Option<String>,
     /// How to ask.
@@ -60,7 +62,7 @@ pub struct Http {
 /// What looks share.
 #[derive(Debug, Default)]
 pub struct Shared {
-    tls: tls::Clients,
+    tls: Clients,
     expressions: Expressions,
 }
 
@@ -95,8 +97,8 @@ pub async fn run(check: &Http, page: usize, shared: &Shared) -> Result<Success, 
     };
     let tcp = connect_tcp(&check.target).await?;
     let answer = if let Some(settings) = &check.tls {
-        let name = check.tls_name.as_deref().or(host.map(tls::without_port));
-        match shared.tls.handshake(settings, name, to.ip(), tcp, step).await {
+        let name = check.tls_name.as_deref().or(host.map(without_port));
+        match tls::handshake(&shared.tls, settings, name, to.ip(), tcp, step).await {
             Ok(stream) => exchange.over_tls(stream).await,
             Err(cause) => Err(tls::explain(cause, &check.target, settings, name).await),
         }

@@ -11,9 +11,7 @@
 //!
 //! A module imports only from those below it. The schedule, the meaning of a failure and the
 //! configuration language are up to the caller. For another protocol, open a stream with
-//! [`connect_tcp`] and secure it with [`tls::Clients::handshake`].
-//!
-//! [`tls::provider`] is the cryptography provider of the whole product.
+//! [`connect_tcp`] and secure it with [`tls::handshake`].
 #![forbid(unsafe_code)]
 
 pub mod command;

@@ -79,7 +79,7 @@ fn parse_certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
     if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
         return Err("contains a certificate that cannot be parsed".to_owned());
     }
-    let key = probe::tls::plain_key(pem).ok_or("contains no private key")?;
+    let key = tls::plain_key(pem).ok_or("contains no private key")?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
     // rustls compares key and certificate only if it can parse the certificate, which it cannot for X.509 v1.
     let own = chain.first().and_then(|der| x509::Certificate::parse(der));

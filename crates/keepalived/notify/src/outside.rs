@@ -515,7 +515,7 @@ fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
         let text = x509::pem::read(&sys::fsafe::read(path)?);
         text.map_err(|cause| io::Error::other(cause.describe(path)))
     };
-    let files = probe::tls::Settings {
+    let files = tls::Settings {
         certificate: Some(certificate.to_owned()),
         key: Some(key.to_owned()),
         ..Default::default()
@@ -524,7 +524,7 @@ fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
         return Err(io::Error::other(failure));
     }
     let chain = x509::verify::certificates(&read(certificate)?).unwrap_or_default();
-    let key = probe::tls::plain_key(&read(key)?).ok_or(io::ErrorKind::InvalidData)?;
+    let key = tls::plain_key(&read(key)?).ok_or(io::ErrorKind::InvalidData)?;
     let mut text = x509::pem::encode("PRIVATE KEY", key.secret_der());
     text.extend(chain.iter().map(|der| x509::pem::encode("CERTIFICATE", der)));
     Ok(Secret::new(text))

@@ -13,7 +13,6 @@ use netlink::{ADDRESS_PROTO, Kernel as _, Netlink};
 use notify::resolve::{policy, user_name};
 use notify::security::{self, Finding, RealSystem};
 use probe::regex::Pattern;
-use probe::tls;
 
 /// The running machine. Interfaces are read on first use.
 #[derive(Default)]

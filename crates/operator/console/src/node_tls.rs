@@ -134,7 +134,7 @@ fn mac(token: &Secret, side: &[u8], binding: &[u8]) -> Hmac<Sha256> {
 }
 
 static CLIENT_CONFIG: LazyLock<Result<Arc<ClientConfig>, rustls::Error>> = LazyLock::new(|| {
-    let provider = probe::tls::provider();
+    let provider = tls::provider();
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -147,7 +147,7 @@ static CLIENT_CONFIG: LazyLock<Result<Arc<ClientConfig>, rustls::Error>> = LazyL
 
 /// Without session tickets there is no resumption, and so no early data.
 static SERVER_CONFIG: LazyLock<Result<Arc<ServerConfig>, rustls::Error>> = LazyLock::new(|| {
-    let provider = probe::tls::provider();
+    let provider = tls::provider();
     let no_key = || rustls::Error::General("cannot generate a key".to_owned());
     let key = Ed25519KeyPair::generate().and_then(|pair| pair.to_pkcs8v1());
     let key = PrivateKeyDer::Pkcs8(key.map_err(|_| no_key())?.as_ref().to_vec().into());

@@ -53,8 +53,8 @@ pub(crate) enum ClientTls {
 impl ClientTls {
     /// TLS with a certificate chain and a key in PEM format.
     pub(crate) fn with(pem: &[u8]) -> Option<Self> {
-        let provider = probe::tls::provider();
-        let key = provider.key_provider.load_private_key(probe::tls::plain_key(pem)?).ok()?;
+        let provider = tls::provider();
+        let key = provider.key_provider.load_private_key(tls::plain_key(pem)?).ok()?;
         let key = CertifiedKey::new(x509::verify::certificates(pem).ok()?, key);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

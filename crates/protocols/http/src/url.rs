@@ -392,6 +392,19 @@ fn escapes(
     Some(out)
 }
 
+/// The host of a `Host` header: `www.example.com` of `www.example.com:8443`, `2001:db8::1` of `[2001:db8::1]:443`.
+pub fn without_port(host: &str) -> &str {
+    if let Some(address) = host.strip_prefix('[') {
+        return address.split(']').next().unwrap_or(address);
+    }
+    match host.rsplit_once(':') {
+        Some((name, port)) if !name.contains(':') && port.bytes().all(|b| b.is_ascii_digit()) => {
+            name
+        }
+        _ => host,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Head;
 use http::h1::tolerant;
-use probe::{Target, tls};
+use probe::Target;
 use sorting::Arrange as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -72,7 +72,8 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
                 ..tls::Settings::default()
             };
             let name = Some(url.host.as_str()).filter(|host| !host.contains(':'));
-            let session = common.clients.handshake(&secure, name, address.ip(), stream, STEP);
+            let session =
+                probe::tls::handshake(&common.clients, &secure, name, address.ip(), stream, STEP);
             let stream = session.await.map_err(later)?;
             timeout(retry.attempt, exchange(stream, &socket, &request)).await
         } else {

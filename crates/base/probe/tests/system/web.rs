@@ -10,9 +10,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ::tls::Settings;
 use probe::http::{self, Http, Page, Shared, Version};
 use probe::regex::Pattern;
-use probe::tls::Settings;
 use probe::{Failure, Success, Target};
 use standfast_probe as probe;
 

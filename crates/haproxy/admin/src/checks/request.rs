@@ -61,7 +61,7 @@ fn configured_host(run: &Run<'_>, request: &HttpRequest) -> Option<Vec<u8>> {
 /// The `Host` of a request, without its port.
 pub(super) fn host(run: &Run<'_>, request: &HttpRequest) -> Option<String> {
     let value = String::from_utf8(configured_host(run, request)?).ok()?;
-    Some(probe::tls::without_port(&value)).filter(|host| !host.is_empty()).map(str::to_owned)
+    Some(http::url::without_port(&value)).filter(|host| !host.is_empty()).map(str::to_owned)
 }
 
 /// The headers of a request whose body has this length.

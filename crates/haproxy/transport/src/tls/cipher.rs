@@ -23,7 +23,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
         hash_provider: Box::leak(Box::new(Transcript(common.hash_provider))),
         ..*common
     };
-    let mut provider = probe::tls::provider();
+    let mut provider = tls::provider();
     for suite in &mut Arc::make_mut(&mut provider).cipher_suites {
         match suite {
             SupportedCipherSuite::Tls12(suite) => {

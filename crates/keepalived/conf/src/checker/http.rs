@@ -1,7 +1,6 @@
 //! `HTTP_GET`, `SSL_GET`: pass if each URL returns the expected status, digest or text.
 
 use probe::http::{Http, Page, Version};
-use probe::tls;
 
 use super::settings::{CONNECTION, CheckSettings, Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};

@@ -21,7 +21,6 @@ use std::path::Path;
 
 use findings::source::SourceMap;
 use probe::regex::Pattern;
-use probe::tls;
 
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::model::{Command, Global, Model, Network};

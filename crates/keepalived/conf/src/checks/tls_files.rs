@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use probe::tls::{Settings, TlsFailure};
+use tls::{Settings, TlsFailure};
 
 use super::Subject;
 use crate::diagnostic::{Balancing, Diagnostic, Diagnostics, IntoDiagnostic, Setup};

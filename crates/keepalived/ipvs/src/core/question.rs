@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use probe::http::Version;
-use probe::tls::Settings;
+use tls::Settings;
 
 use super::plan::{CheckPlan, RsPlan};
 

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use journal::retry::RESOLVE_TIMEOUT;
 use keepalived_conf::model::global::MailSecurity;
-use probe::tls;
 use tokio::net::TcpStream;
 
 use super::queue::Attempt;
@@ -156,7 +155,7 @@ async fn start_tls(
     let (limit, host, ca) = (config.timeout, config.server.0.as_str(), config.ca.clone());
     let settings = tls::Settings { verify: true, sni: true, ca, ..tls::Settings::default() };
     let clients = tls::Clients::default();
-    let secured = clients.handshake(&settings, Some(host), peer, stream, limit).await;
+    let secured = probe::tls::handshake(&clients, &settings, Some(host), peer, stream, limit).await;
     let stream = secured.map_err(|cause| one_line(&cause.to_string()))?;
     Ok(Session::new(Box::new(stream), limit))
 }

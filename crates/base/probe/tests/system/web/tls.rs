@@ -62,7 +62,7 @@ fn serve_until(
         .collect::<Result<Vec<_>, _>>()
         .expect("certificates");
     let key = PrivateKeyDer::from_pem_file(certificates.file("good.key")).expect("a key");
-    let config = ServerConfig::builder_with_provider(standfast_probe::tls::provider())
+    let config = ServerConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(versions)
         .expect("versions")
         .with_no_client_auth()

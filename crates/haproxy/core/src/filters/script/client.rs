@@ -131,7 +131,7 @@ async fn exchange(method: &Datum, params: &Datum) -> Result<(Head, Vec<u8>), Fai
     let tls = if secured { Some(client_tls().ok_or(Failure::Unsent)?) } else { None };
     // The URL gives the server's address, and `Host` the name to verify.
     let name = String::from_utf8_lossy(request.get(b"host").unwrap_or_default()).into_owned();
-    let name = Some(probe::tls::without_port(&name));
+    let name = Some(http::url::without_port(&name));
     let tls = tls.as_ref().map(|tls| (tls, name));
     let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let default_port = if secured { 443 } else { 80 };

@@ -168,7 +168,7 @@ fn set_known(
 }
 
 fn set_identity(builder: &mut SslContextBuilder, own: &Identity) -> Result<PKey<Private>, String> {
-    let key = probe::tls::plain_key(&own.pem.0).ok_or("the certificate has no private key")?;
+    let key = tls::plain_key(&own.pem.0).ok_or("the certificate has no private key")?;
     let mut set = || {
         for (index, der) in own.certified.cert.iter().enumerate() {
             let certificate = X509::from_der(der)?;

@@ -1,8 +1,10 @@
 //! Tests for reloading a client's files when they change.
 
+use std::path::Path;
 use std::process::Command;
 
 use super::*;
+use crate::key::{KeyError, Password};
 
 /// Makes a certificate that signs itself.
 fn certificate(file: &Path) {
@@ -115,13 +117,13 @@ fn the_client_s_certificate_is_never_blamed_on_a_server() {
     };
     let objection = |key: &str| {
         let [certificate, key] = ["old.pem", key].map(|it| Some(directory.path().join(it)));
-        Settings { certificate, key, ..Settings::default() }.objection().map(Cause::from)
+        Settings { certificate, key, ..Settings::default() }.objection()
     };
     certificate(&directory.path().join("old.pem"));
     openssl("genrsa -out short.key 1024");
     openssl("ecparam -genkey -noout -name prime256v1 -out other.key");
     for key in ["short.key", "other.key"] {
-        assert!(objection(key).is_some_and(|cause| cause.is_lasting()), "{key}");
+        assert!(matches!(objection(key), Some(TlsFailure::Content { .. })), "{key}");
     }
     // Without extensions OpenSSL before 3.2 makes a certificate of version 1.
     openssl("req -new -key old.key -subj /CN=client -out request.pem");

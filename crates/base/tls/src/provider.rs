@@ -1,17 +1,26 @@
-//! Key exchange on the curve P-521, which aws-lc has and rustls does not offer. Some hardened
-//! servers require it, and with TLS 1.2 a server may use a P-521 certificate only if the client
-//! offers that curve.
+//! The cryptography provider: AWS-LC, with the curve P-521 added.
+
+use std::sync::Arc;
 
 use aws_lc_rs::agreement::{self, ECDH_P521, EphemeralPrivateKey, PublicKey, UnparsedPublicKey};
 use aws_lc_rs::rand::SystemRandom;
-use rustls::crypto::{ActiveKeyExchange, SharedSecret, SupportedKxGroup};
+use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup};
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 
 /// The first byte of a point with both coordinates. TLS allows no other form (RFC 8446, section 4.2.8.2).
 const UNCOMPRESSED: u8 = 4;
 
+/// The cryptography provider of the whole product.
+pub fn provider() -> Arc<CryptoProvider> {
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider.kx_groups.push(&P521);
+    Arc::new(provider)
+}
+
+/// Key exchange on the curve P-521, which AWS-LC has and rustls does not offer. Some hardened servers require it, and
+/// with TLS 1.2 a server may use a P-521 certificate only if the client offers that curve.
 #[derive(Debug)]
-pub(super) struct P521;
+struct P521;
 
 struct Exchange {
     private: EphemeralPrivateKey,

@@ -12,16 +12,18 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use x509::verify::{self, ChainVerifier};
 use x509::{Certificate, Purpose};
 
-use super::{TlsFailure, provider, read_certificates};
+use crate::error::TlsFailure;
+use crate::pem::read_certificates;
+use crate::provider::provider;
 
 #[derive(Debug)]
-pub(super) struct CaFileVerifier {
+pub(crate) struct CaFileVerifier {
     chain_verifier: ChainVerifier,
     schemes: Vec<SignatureScheme>,
 }
 
 impl CaFileVerifier {
-    pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
+    pub(crate) fn read(file: &Path) -> Result<Self, TlsFailure> {
         let chain_verifier =
             ChainVerifier::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
                 TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
@@ -93,5 +95,64 @@ impl ServerCertVerifier for CaFileVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.schemes.clone()
+    }
+}
+
+/// Accepts every certificate.
+#[derive(Debug)]
+pub(crate) struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _cert: &CertificateDer<'_>,
+        _dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _message: &[u8],
+        _cert: &CertificateDer<'_>,
+        _dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    /// Nothing is checked, so nothing need be refused.
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        use SignatureScheme as S;
+        vec![
+            S::ECDSA_NISTP256_SHA256,
+            S::ECDSA_NISTP384_SHA384,
+            S::ECDSA_NISTP521_SHA512,
+            S::ED25519,
+            S::ED448,
+            S::RSA_PSS_SHA256,
+            S::RSA_PSS_SHA384,
+            S::RSA_PSS_SHA512,
+            S::RSA_PKCS1_SHA256,
+            S::RSA_PKCS1_SHA384,
+            S::RSA_PKCS1_SHA512,
+            // For keys of the type RSA-PSS, which rustls has no names for.
+            S::Unknown(0x0809),
+            S::Unknown(0x080a),
+            S::Unknown(0x080b),
+            S::ECDSA_SHA1_Legacy,
+            S::RSA_PKCS1_SHA1,
+        ]
     }
 }

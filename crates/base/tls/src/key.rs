@@ -54,7 +54,7 @@ pub fn plain_key(text: &[u8]) -> Option<PrivateKeyDer<'static>> {
 }
 
 /// The first private key of a text in PEM.
-pub(super) fn read(
+pub(crate) fn read(
     text: &[u8],
     password: Option<&Password>,
 ) -> Result<PrivateKeyDer<'static>, KeyError> {

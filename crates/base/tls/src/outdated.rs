@@ -36,7 +36,7 @@ enum Chosen {
 }
 
 /// What the server chooses, if we cannot speak it: `TLS 1.2 with TLS_RSA_WITH_AES_128_CBC_SHA`.
-pub(super) async fn choice(stream: TcpStream, name: Option<&str>) -> Option<String> {
+pub async fn choice(stream: TcpStream, name: Option<&str>) -> Option<String> {
     match ask(stream, name, &OTHERS).await? {
         Chosen::Ours => None,
         Chosen::Other(choice) => Some(choice),
@@ -44,7 +44,7 @@ pub(super) async fn choice(stream: TcpStream, name: Option<&str>) -> Option<Stri
 }
 
 /// Whether the server takes what we speak if it is offered nothing else. Many have an order of their own.
-pub(super) async fn takes_ours(stream: TcpStream, name: Option<&str>) -> bool {
+pub async fn takes_ours(stream: TcpStream, name: Option<&str>) -> bool {
     matches!(ask(stream, name, &[]).await, Some(Chosen::Ours))
 }
 
