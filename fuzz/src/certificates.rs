@@ -60,7 +60,7 @@ pub fn run(data: &[u8]) {
     if let Some(key) = EncryptedKey::parse(data) {
         assert!(key.salt.len() + key.iv.len() + key.ciphertext.len() < data.len());
     }
-    let _ = x509::pem::read(data);
+    let _ = (x509::pem::binary_format(data), x509::pem::from_text(data));
     handshake(data);
 }
 

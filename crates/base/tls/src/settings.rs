@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::TlsFailure;
 use crate::key::{self, Password};
-use crate::pem::{certificates, read_pem};
+use crate::pem::{certificates, read_file};
 use crate::provider::provider;
 use crate::verifier::{AnyCertificate, CaFileVerifier};
 
@@ -77,7 +77,7 @@ impl Settings {
     }
 
     fn private_key(&self, file: &Path) -> Result<PrivateKeyDer<'static>, TlsFailure> {
-        let (text, file) = (read_pem(file)?, file.to_owned());
+        let (text, file) = (read_file(file)?, file.to_owned());
         key::read(&text, self.password.as_ref()).map_err(|error| TlsFailure::Key { file, error })
     }
 

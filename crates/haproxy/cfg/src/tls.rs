@@ -499,7 +499,7 @@ pub(crate) fn certificate(
     let _kind = context.overlay.reading(inputs::Kind::Certificate);
     context.certificate_files.insert(file.clone());
     let pem = match context.environment.read(path) {
-        Ok(bytes) => x509::pem::read(&bytes).map_err(|cause| unloadable(word, path, &cause))?,
+        Ok(bytes) => ::tls::pem::read(&bytes).map_err(|cause| unloadable(word, path, &cause))?,
         Err(error) => {
             // Try a bundle: certificates with several key types under one name.
             let mut bundle = Vec::new();

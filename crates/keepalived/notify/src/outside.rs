@@ -512,7 +512,7 @@ pub fn token(path: &Path) -> io::Result<Secret> {
 fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
     check_private(key)?;
     let read = |path: &Path| {
-        let text = x509::pem::read(&sys::fsafe::read(path)?);
+        let text = tls::pem::read(&sys::fsafe::read(path)?);
         text.map_err(|cause| io::Error::other(cause.describe(path)))
     };
     let files = tls::Settings {

@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`pem`] | reads a PEM file, or names the format of a file that is not PEM |
+//! | [`pem`] | parses PEM, or names the format of a file that is not PEM |
 //! | [`Certificate`], [`RevocationList`], [`ocsp`] | borrowed views of DER |
 //! | [`decrypt_key`] | decrypts a private key that has a passphrase |
 //! | [`verify`] | path validation for the proxy, health checks, e-mail and webhooks |

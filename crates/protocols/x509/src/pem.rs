@@ -1,4 +1,4 @@
-//! Reads a PEM file. For a file in another format it names the format and the command that converts it.
+//! Parses PEM. For a file in another format it names the format and the command that converts it.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -6,7 +6,6 @@ use std::path::Path;
 use asn1_rs::{FromBer as _, Header, Length};
 use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
-use textfile::NulByte;
 
 use crate::der::{BIT_STRING, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, Sequence, decode};
 use crate::{Certificate, RevocationList, oid, tidy_pem};
@@ -19,19 +18,15 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 const JAVA_KEY_STORE: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
 const CERTIFICATE_LABELS: [&str; 3] = ["CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE"];
 
-/// The tidied text ([`tidy_pem`]) of a file with certificates, keys or revocation lists.
+/// Tidies ([`tidy_pem`]) the decoded text of a file with certificates, keys or revocation lists.
 ///
 /// # Errors
-/// The file has another format, or is not text. A text without any block is not an error here.
-pub fn read(bytes: &[u8]) -> Result<Vec<u8>, Unusable> {
-    if let Some(format) = binary_format(bytes) {
-        return Err(Unusable::Format(format));
-    }
-    let text = textfile::decode(bytes).map_err(Unusable::NotText)?;
-    if let Some((line, dash)) = typographic_dash(&text) {
+/// The text is PKCS#7, or a block has typographic dashes. A text without any block is not an error here.
+pub fn from_text(text: &[u8]) -> Result<Vec<u8>, Unusable> {
+    if let Some((line, dash)) = typographic_dash(text) {
         return Err(Unusable::Dash { line, dash });
     }
-    let pem = tidy_pem(&text);
+    let pem = tidy_pem(text);
     match is_pkcs7(&String::from_utf8_lossy(&pem)) {
         true => Err(Unusable::Format(Format::Pkcs7Pem)),
         false => Ok(pem),
@@ -98,8 +93,8 @@ pub fn encrypted_key(pem: &str) -> Option<&str> {
 pub enum Unusable {
     /// It must be converted.
     Format(Format),
-    /// It is neither text nor a known binary format.
-    NotText(NulByte),
+    /// It is neither text nor a known binary format. The string is the decoder's message.
+    NotText(String),
     /// A word processor has replaced hyphens in the first or last line of a block.
     Dash {
         /// The line, counted from 1.
@@ -126,7 +121,7 @@ impl Unusable {
                 let (name, command) = format.conversion(&quoted);
                 format!("'{path}' is {name}; convert it with `{command}`")
             }
-            Self::NotText(nul) => format!("'{path}' is not PEM: {nul}"),
+            Self::NotText(reason) => format!("'{path}' is not PEM: {reason}"),
             Self::Dash { line, dash } => format!(
                 "'{path}' has the typographic dash '{dash}' (U+{:04X}) in line {line}; \
                  PEM needs five plain hyphens on each side",
@@ -193,7 +188,7 @@ impl Format {
 }
 
 /// Recognizes a format by the first elements of its outer sequence.
-fn binary_format(bytes: &[u8]) -> Option<Format> {
+pub fn binary_format(bytes: &[u8]) -> Option<Format> {
     if bytes.starts_with(JAVA_KEY_STORE) {
         return Some(Format::JavaKeyStore);
     }

@@ -601,7 +601,7 @@ impl sample::Files for ExpressionFiles<'_> {
         let path = Path::new(path);
         let _kind = self.0.reading(inputs::Kind::Key);
         let Some(bytes) = self.0.read_if_file(path) else { return Ok(None) };
-        x509::pem::read(&bytes).map(Some).map_err(|cause| cause.describe(path))
+        ::tls::pem::read(&bytes).map(Some).map_err(|cause| cause.describe(path))
     }
 
     fn check_entries(&self, path: &str, text: &str, layout: pattern::file::Layout) {

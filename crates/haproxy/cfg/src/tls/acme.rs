@@ -160,7 +160,7 @@ fn credential(context: &Context<'_>, args: &mut Args<'_>) -> Result<String, Faul
 
 /// The PEM text of an account's key file.
 fn account_key(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let pem = x509::pem::read(bytes).and_then(|pem| x509::pem::require_key(&pem).map(|()| pem));
+    let pem = ::tls::pem::read(bytes).and_then(|pem| x509::pem::require_key(&pem).map(|()| pem));
     let pem = pem.map_err(|cause| format!("account-key : {}", cause.describe(path)))?;
     match ::acme::Key::from_pem(&pem) {
         Ok(_) => Ok(pem),

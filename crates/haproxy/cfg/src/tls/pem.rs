@@ -19,7 +19,7 @@ pub(crate) fn named_file(
     let bytes = context.binary_file(word, &path.to_string_lossy())?;
     let refusal =
         |cause: Unusable| bad(word, format!("unable to load PEM: {}", cause.describe(path)));
-    x509::pem::read(&bytes).map_err(refusal)
+    ::tls::pem::read(&bytes).map_err(refusal)
 }
 
 /// The PEM texts of files in a directory or next to a certificate. HAProxy starts without those
@@ -31,7 +31,7 @@ pub(crate) fn found_files(
 ) -> Result<Vec<Vec<u8>>, Fault> {
     let mut found = Vec::new();
     for path in paths {
-        let cause = match context.environment.read(&path).map(|bytes| x509::pem::read(&bytes)) {
+        let cause = match context.environment.read(&path).map(|bytes| ::tls::pem::read(&bytes)) {
             Ok(Ok(pem)) => {
                 found.push(pem);
                 continue;

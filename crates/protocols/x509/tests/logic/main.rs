@@ -1,4 +1,3 @@
 //! Certificates, CRLs and their validation.
 
-mod formats;
 mod openssl;

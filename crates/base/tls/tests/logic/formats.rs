@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use standfast_x509::pem::{self, Format, Unusable};
+use standfast_tls::pem::read;
 use tempfile::TempDir;
+use x509::pem::{self, Format, Unusable};
 
 /// A folder with `ca.crt` and `ca.key`.
 struct Folder(TempDir);
@@ -53,27 +54,21 @@ fn the_suggested_command_converts_each_format() {
             "PRIVATE KEY",
         ),
     ] {
-        let cause = pem::read(&folder.run(&format!("{make} | tee 'my file'"))).unwrap_err();
+        let cause = read(&folder.run(&format!("{make} | tee 'my file'"))).unwrap_err();
         assert_eq!(cause, Unusable::Format(format), "{make}");
         let message = cause.describe(Path::new("my file"));
         let command = message.split('`').nth(1).unwrap();
         let password = if format == Format::Pkcs12 { "-passin pass:" } else { "" };
         let converted = folder.run(&format!("{command} {password}; cat converted.pem"));
-        assert!(
-            standfast_x509::block(&pem::read(&converted).unwrap(), label).is_some(),
-            "{command}"
-        );
+        assert!(x509::block(&read(&converted).unwrap(), label).is_some(), "{command}");
     }
 }
 
 #[test]
 fn java_formats_are_recognized() {
     let indefinite = b"\x30\x80\x02\x01\x03\x30\x80\x06\x09";
-    assert_eq!(pem::read(indefinite), Err(Unusable::Format(Format::Pkcs12)));
-    assert_eq!(
-        pem::read(b"\xfe\xed\xfe\xed\0\0\0\x02"),
-        Err(Unusable::Format(Format::JavaKeyStore))
-    );
+    assert_eq!(read(indefinite), Err(Unusable::Format(Format::Pkcs12)));
+    assert_eq!(read(b"\xfe\xed\xfe\xed\0\0\0\x02"), Err(Unusable::Format(Format::JavaKeyStore)));
 }
 
 #[test]
@@ -98,9 +93,7 @@ fn a_signing_request_is_not_a_certificate() {
 #[test]
 fn editors_do_not_hide_a_certificate() {
     let text = String::from_utf8(Folder::new().run("cat ca.crt")).unwrap();
-    let count = |bytes: &[u8]| {
-        standfast_x509::verify::certificates(&pem::read(bytes).unwrap()).unwrap().len()
-    };
+    let count = |bytes: &[u8]| x509::verify::certificates(&read(bytes).unwrap()).unwrap().len();
     let joined = format!("\u{feff}{}", text.replace('\n', "\r\n")).repeat(2);
     assert_eq!(count(joined.as_bytes()), 2);
     assert_eq!(count(&joined.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()), 2);
@@ -108,5 +101,5 @@ fn editors_do_not_hide_a_certificate() {
 
     let pasted = text.clone() + &text.replace("-----", "—–");
     let line = text.lines().count() + 1;
-    assert_eq!(pem::read(pasted.as_bytes()), Err(Unusable::Dash { line, dash: '—' }));
+    assert_eq!(read(pasted.as_bytes()), Err(Unusable::Dash { line, dash: '—' }));
 }

@@ -1,0 +1,3 @@
+//! Tests with files that `openssl` writes.
+
+mod formats;
