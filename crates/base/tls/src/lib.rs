@@ -26,6 +26,6 @@ pub mod verifier;
 
 pub use clients::Clients;
 pub use error::TlsFailure;
-pub use key::{KeyError, Password, plain_key};
+pub use key::{KeyError, Password, certified_key, plain_key};
 pub use provider::provider;
-pub use settings::Settings;
+pub use settings::{Settings, identity_pem};

@@ -15,7 +15,7 @@ use crate::error::TlsFailure;
 use crate::key::{self, Password};
 use crate::pem::{certificates, read_file};
 use crate::provider::provider;
-use crate::verifier::{AnyCertificate, CaFileVerifier};
+use crate::verifier::Verifier;
 
 /// The settings of a TLS client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -49,36 +49,14 @@ impl Settings {
         let mut config = match &self.certificate {
             None => builder.with_no_client_auth(),
             Some(file) => {
-                let shown = SingleCertAndKey::from(self.certified(file)?);
-                builder.with_client_cert_resolver(Arc::new(shown))
+                let key_file = self.key.as_deref().unwrap_or(file);
+                let (certified, _) = load_identity(file, key_file, self.password.as_ref())?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
         config.enable_sni = self.sni;
         config.resumption = Resumption::disabled();
         Ok(config)
-    }
-
-    /// The client's certificate with its key. The server judges the certificate: `openssl x509 -req` makes
-    /// those of version 1, which rustls does not read.
-    fn certified(&self, certificate: &Path) -> Result<CertifiedKey, TlsFailure> {
-        let chain = certificates(certificate)?;
-        let file = self.key.as_deref().unwrap_or(certificate);
-        let lacks = |wanted| TlsFailure::Content { file: file.to_owned(), wanted };
-        let key = provider().key_provider.load_private_key(self.private_key(file)?);
-        let key =
-            key.map_err(|_| lacks("usable key (RSA of at least 2048 bits, ECDSA or Ed25519)"))?;
-        let certified = CertifiedKey::new(chain, key);
-        match certified.keys_match() {
-            Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-                Err(lacks("key that matches the certificate"))
-            }
-            _ => Ok(certified),
-        }
-    }
-
-    fn private_key(&self, file: &Path) -> Result<PrivateKeyDer<'static>, TlsFailure> {
-        let (text, file) = (read_file(file)?, file.to_owned());
-        key::read(&text, self.password.as_ref()).map_err(|error| TlsFailure::Key { file, error })
     }
 
     /// Why the CA file, or the client's certificate or key, cannot be used, if so.
@@ -91,10 +69,10 @@ impl Settings {
         provider: Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ServerCertVerifier>, TlsFailure> {
         if !self.verify {
-            return Ok(Arc::new(AnyCertificate));
+            return Ok(Arc::new(Verifier::AcceptAny));
         }
         if let Some(file) = &self.ca {
-            return Ok(Arc::new(CaFileVerifier::read(file)?));
+            return Ok(Arc::new(Verifier::from_ca_file(file)?));
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -102,5 +80,36 @@ impl Settings {
             .build()
             .map(|verifier| verifier as _)
             .map_err(|_| TlsFailure::NoAuthorities)
+    }
+}
+
+/// A key without a password and its certificate chain, checked and joined into one PEM text.
+pub fn identity_pem(certificate: &Path, key: &Path) -> Result<String, TlsFailure> {
+    let (certified, key) = load_identity(certificate, key, None)?;
+    let mut text = x509::pem::encode("PRIVATE KEY", key.secret_der());
+    text.extend(certified.cert.iter().map(|der| x509::pem::encode("CERTIFICATE", der)));
+    Ok(text)
+}
+
+/// Loads a certificate chain and its key. Validation is left to the peer: `openssl x509 -req` creates X.509 v1
+/// certificates, which rustls cannot parse.
+fn load_identity(
+    certificate: &Path,
+    key_file: &Path,
+    password: Option<&Password>,
+) -> Result<(CertifiedKey, PrivateKeyDer<'static>), TlsFailure> {
+    let chain = certificates(certificate)?;
+    let key = key::read(&read_file(key_file)?, password)
+        .map_err(|error| TlsFailure::Key { file: key_file.to_owned(), error })?;
+    let lacks = |wanted| TlsFailure::Content { file: key_file.to_owned(), wanted };
+    let signer = provider().key_provider.load_private_key(key.clone_key());
+    let signer =
+        signer.map_err(|_| lacks("usable key (RSA of at least 2048 bits, ECDSA or Ed25519)"))?;
+    let certified = CertifiedKey::new(chain, signer);
+    match certified.keys_match() {
+        Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
+            Err(lacks("key that matches the certificate"))
+        }
+        _ => Ok((certified, key)),
     }
 }

@@ -46,6 +46,7 @@ use rustls::{
 use sample::inputs;
 use sha2::{Digest as _, Sha256};
 use socket2::SockRef;
+use tls::verifier::verify_server_chain;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
 use x509::verify::{self, ChainVerifier, covers};
@@ -73,22 +74,6 @@ pub fn gather_entropy() {
 
 // ---- towards clients --------------------------------------------------------------------------------
 
-/// Parses a certificate chain and its key. Any X.509 version is accepted, because the peer verifies it.
-fn parse_certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
-    let chain = certificates(pem)?;
-    if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
-        return Err("contains a certificate that cannot be parsed".to_owned());
-    }
-    let key = tls::plain_key(pem).ok_or("contains no private key")?;
-    let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
-    // rustls compares key and certificate only if it can parse the certificate, which it cannot for X.509 v1.
-    let own = chain.first().and_then(|der| x509::Certificate::parse(der));
-    if own.zip(key.public_key()).is_some_and(|(own, public)| *own.whole_key != *public) {
-        return Err("the private key does not match the certificate".to_owned());
-    }
-    Ok(CertifiedKey::new(chain, key))
-}
-
 /// Adds to an error of [`ChainVerifier::new`] the file that caused it.
 fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
     let unusable = ca_files.iter().flatten().find(|file| verify::root_store(file).is_err());
@@ -108,13 +93,13 @@ fn cached_key(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     if let Some(managed) = &certificate.managed
         && certificate.pem.is_empty()
     {
-        return parse_certified_key(acme::temporary(managed)?.as_bytes()).map(Arc::new);
+        return tls::certified_key(acme::temporary(managed)?.as_bytes()).map(Arc::new);
     }
     let name = Sha256::digest(&certificate.pem).into();
     if let Some(known) = lock(&IN_USE).get(&name).and_then(Weak::upgrade) {
         return Ok(known);
     }
-    let made = Arc::new(parse_certified_key(&certificate.pem)?);
+    let made = Arc::new(tls::certified_key(&certificate.pem)?);
     lock(&IN_USE).insert(name, Arc::downgrade(&made));
     Ok(made)
 }
@@ -138,7 +123,7 @@ pub fn forget_unused() {
 /// # Errors
 /// One of them is missing or unusable, or they do not match.
 pub fn check_pair(pem: &[u8]) -> Result<(), String> {
-    parse_certified_key(pem).map(drop)
+    tls::certified_key(pem).map(drop)
 }
 
 /// Why a handshake failed, in HAProxy's numbers (`fc_err`) and in OpenSSL's (`ssl_fc_err`).
@@ -745,14 +730,7 @@ impl ServerCertVerifier for Verifier {
         let Some(Trusted { chain_verifier, .. }) = self.trusted.as_deref() else {
             return Ok(ServerCertVerified::assertion());
         };
-        let Some(certificate) = x509::Certificate::parse(end_entity) else {
-            return Err(CertificateError::BadEncoding.into());
-        };
-        if let Some(failure) =
-            chain_verifier.verify(end_entity, intermediates, x509::Purpose::Server, now).first()
-        {
-            return Err(verify::error(failure.code));
-        }
+        let certificate = verify_server_chain(chain_verifier, end_entity, intermediates, now)?;
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
         let is_certified = |name: &str| {
             certificate.certified_hosts().iter().any(|host| covers(host, name))

@@ -511,23 +511,7 @@ pub fn token(path: &Path) -> io::Result<Secret> {
 /// one file leaves the previous pair in use.
 fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
     check_private(key)?;
-    let read = |path: &Path| {
-        let text = tls::pem::read(&sys::fsafe::read(path)?);
-        text.map_err(|cause| io::Error::other(cause.describe(path)))
-    };
-    let files = tls::Settings {
-        certificate: Some(certificate.to_owned()),
-        key: Some(key.to_owned()),
-        ..Default::default()
-    };
-    if let Some(failure) = files.objection() {
-        return Err(io::Error::other(failure));
-    }
-    let chain = x509::verify::certificates(&read(certificate)?).unwrap_or_default();
-    let key = tls::plain_key(&read(key)?).ok_or(io::ErrorKind::InvalidData)?;
-    let mut text = x509::pem::encode("PRIVATE KEY", key.secret_der());
-    text.extend(chain.iter().map(|der| x509::pem::encode("CERTIFICATE", der)));
-    Ok(Secret::new(text))
+    tls::identity_pem(certificate, key).map(Secret::new).map_err(io::Error::other)
 }
 
 /// Refuses a file that other users can access.

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::server::Acceptor;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ContentType, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -53,10 +53,8 @@ pub(crate) enum ClientTls {
 impl ClientTls {
     /// TLS with a certificate chain and a key in PEM format.
     pub(crate) fn with(pem: &[u8]) -> Option<Self> {
-        let provider = tls::provider();
-        let key = provider.key_provider.load_private_key(tls::plain_key(pem)?).ok()?;
-        let key = CertifiedKey::new(x509::verify::certificates(pem).ok()?, key);
-        let mut config = ServerConfig::builder_with_provider(provider)
+        let key = tls::certified_key(pem).ok()?;
+        let mut config = ServerConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
             .ok()?
             .with_no_client_auth()

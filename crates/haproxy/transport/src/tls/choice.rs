@@ -25,7 +25,7 @@ use super::legacy::clients::{LazyContext, Line};
 use super::legacy::{Pem, Policy};
 use super::shared_map::SharedMap;
 use super::signature::{Allowed, signs_in_tls13};
-use super::{acme, cached_key, naming_file, parse_certified_key, sessions};
+use super::{acme, cached_key, naming_file, sessions};
 
 /// The TLS settings of a `bind` line with `ssl`.
 #[derive(Debug)]
@@ -242,7 +242,7 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
 pub fn single_certificate(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
     let (mut config, ..) = base(tls)?;
     config.cert_resolver =
-        Arc::new(FixedCertificate::new(&Arc::new(parse_certified_key(pem)?), None));
+        Arc::new(FixedCertificate::new(&Arc::new(tls::certified_key(pem)?), None));
     Ok(Arc::new(config))
 }
 

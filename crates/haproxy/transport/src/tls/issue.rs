@@ -13,7 +13,6 @@ use x509::Certificate;
 use x509::issue::{self, Algorithm, AltName, Extension, Template};
 
 use super::choice::Choice;
-use super::parse_certified_key;
 
 const DAY: u64 = 24 * 60 * 60;
 /// A certificate is valid for a year, and is reissued after this many seconds.
@@ -44,7 +43,7 @@ impl Issuer {
     /// # Errors
     /// The certificate or the key is missing or unusable.
     pub(super) fn new(pem: &[u8]) -> Result<Self, String> {
-        Ok(Self { ca: parse_certified_key(pem)?, cache: Mutex::default() })
+        Ok(Self { ca: tls::certified_key(pem)?, cache: Mutex::default() })
     }
 
     /// The certificate for this name, with the key and settings of `model`. `now` is in seconds since 1970.
