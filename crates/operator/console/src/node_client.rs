@@ -7,8 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use http::Head;
-use http::h1::{Limits, parse_response};
+use http::h1::client;
 use rustls::InvalidMessage;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +15,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use crate::node_tls::{self, Access, NodeTokens};
-use crate::request::JSON;
 
 /// Time for a request and its response, unless the caller sets another.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -193,37 +191,31 @@ async fn exchange(
         (_, Access::Read) => return Err(CallError::DifferentToken),
         (_, Access::Write) => return Err(CallError::DifferentWriteToken),
     };
-    let head = format!(
-        "{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Type: {JSON}\r\n\
-         Content-Length: {}\r\nConnection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(&[head.as_bytes(), body].concat()).await?;
+    let request = client::request(method, target, &[("host", &address.to_string())], Some(body));
+    stream.write_all(&request).await?;
     stream.flush().await?;
     let mut response = Vec::new();
     stream.take(MAX_MESSAGE as u64 + 1).read_to_end(&mut response).await?;
-    body_of(response)
+    body_of(&response)
 }
 
-fn body_of(mut response: Vec<u8>) -> Result<Vec<u8>, CallError> {
+fn body_of(bytes: &[u8]) -> Result<Vec<u8>, CallError> {
     #[derive(Deserialize)]
     struct Refusal {
         error: String,
     }
-    if response.len() > MAX_MESSAGE {
+    if bytes.len() > MAX_MESSAGE {
         return Err(CallError::Invalid(format!("it exceeds {MAX_MESSAGE} bytes")));
     }
-    let mut head = Head::default();
-    let parsed = parse_response(&response, &mut head, b"GET", &Limits::default(), false);
-    let Ok(Some(parsed)) = parsed else {
+    let mut response = client::Response::default();
+    if response.receive(bytes).is_err() || response.decoder.is_none() {
         return Err(CallError::Invalid("it is not HTTP".to_owned()));
-    };
-    response.drain(..parsed.length);
-    let status = head.status();
-    if status == 200 {
-        return Ok(response);
     }
-    let error = match serde_json::from_slice(&response) {
+    let status = response.head.status();
+    if status == 200 {
+        return Ok(response.body);
+    }
+    let error = match serde_json::from_slice(&response.body) {
         Ok(Refusal { error }) => error,
         Err(_) => format!("the node responded with status {status}"),
     };
@@ -271,22 +263,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_goes_only_to_a_listed_node_that_proves_the_write_token() {
-        let (listener, mut way) = node().await;
+        let (listener, mut client) = node().await;
         let call = Call::post("/v1/x", b"[1]");
         let (result, seen) =
-            tokio::join!(way.call(NODE, call), respond(&listener, tokens("r", "w"), SEVEN));
+            tokio::join!(client.call(NODE, call), respond(&listener, tokens("r", "w"), SEVEN));
         let (access, request) = seen.unwrap();
         assert_eq!((result, access), (Ok(7), Access::Write));
         assert!(request.starts_with("POST /v1/x ") && request.ends_with("\r\n[1]"), "{request}");
 
-        let outcome =
-            tokio::join!(way.call::<u8>(NODE, call), respond(&listener, tokens("r", "x"), SEVEN));
+        let outcome = tokio::join!(
+            client.call::<u8>(NODE, call),
+            respond(&listener, tokens("r", "x"), SEVEN)
+        );
         assert_eq!(outcome, (Err(CallError::DifferentWriteToken), None));
 
-        way.nodes.clear();
-        assert_eq!(way.call::<u8>(NODE, call).await, Err(CallError::NotListed));
+        client.nodes.clear();
+        assert_eq!(client.call::<u8>(NODE, call).await, Err(CallError::NotListed));
         let (result, seen) = tokio::join!(
-            way.call(NODE, Call::get("/v1/node")),
+            client.call(NODE, Call::get("/v1/node")),
             respond(&listener, tokens("r", "w"), SEVEN)
         );
         assert_eq!((result, seen.unwrap().0), (Ok(7), Access::Read));
@@ -294,8 +288,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_failure_has_its_own_error() {
-        let (listener, way) = node().await;
-        let get = || way.call::<u8>(NODE, Call::get("/v1/node"));
+        let (listener, client) = node().await;
+        let get = || client.call::<u8>(NODE, Call::get("/v1/node"));
         let (result, _) = tokio::join!(get(), respond(&listener, tokens("x", "y"), SEVEN));
         assert_eq!(result, Err(CallError::DifferentToken));
 
@@ -311,7 +305,7 @@ mod tests {
         assert_eq!(tokio::join!(get(), plain).0, Err(CallError::TooOld));
 
         let timeout = Duration::from_millis(20);
-        let result = way.call::<u8>(NODE, Call { timeout, ..Call::get("/") }).await;
+        let result = client.call::<u8>(NODE, Call { timeout, ..Call::get("/") }).await;
         assert_eq!(result, Err(CallError::Timeout(timeout)));
 
         drop(listener);
@@ -323,15 +317,16 @@ mod tests {
         let [far, near, vip, node] =
             ["2001:db8:1::11", "2001:db8::11", "2001:db8::13", "2001:db8::12"]
                 .map(|it| it.parse::<IpAddr>().unwrap());
-        let way = QuerySettings { nodes: vec![NODE, far, near, node], ..QuerySettings::default() };
-        assert_eq!(way.source_for(node, &[NODE, far, near, vip]), Some(near));
-        assert_eq!(way.source_for(node, &[NODE, vip]), None);
+        let client =
+            QuerySettings { nodes: vec![NODE, far, near, node], ..QuerySettings::default() };
+        assert_eq!(client.source_for(node, &[NODE, far, near, vip]), Some(near));
+        assert_eq!(client.source_for(node, &[NODE, vip]), None);
     }
 
     #[test]
     fn the_other_nodes_exclude_this_machine_and_repetitions() {
         let [a, b] = [[203, 0, 113, 201], [203, 0, 113, 202]].map(IpAddr::from);
-        let way = QuerySettings { nodes: vec![b, NODE, a, b], ..QuerySettings::default() };
-        assert_eq!(way.others(), [a, b]);
+        let client = QuerySettings { nodes: vec![b, NODE, a, b], ..QuerySettings::default() };
+        assert_eq!(client.others(), [a, b]);
     }
 }

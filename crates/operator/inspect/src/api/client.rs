@@ -1,25 +1,24 @@
 //! HTTP client for the API's unix socket.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use http::h1::{Body, Limits, parse_response, write_head};
-use http::{Head, Version};
+use http::h1::client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sys::process::is_held;
 
 use super::Error;
 
-/// Time for most answers. Roles have 10 s to answer the daemon.
+/// The timeout of most requests. Roles have 10 s to respond to the daemon.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long another version may take to answer after it has taken over, and between two questions.
-const SUCCESSION: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long a request is retried while the daemon is being upgraded.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The API of a daemon.
 #[derive(Clone, Debug)]
@@ -27,13 +26,12 @@ pub struct Api {
     socket: PathBuf,
 }
 
-/// An answer: its status and its body.
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     body: Vec<u8>,
 }
 
-/// What the API says when it refuses something.
+/// The body of an error response.
 #[derive(Deserialize)]
 struct Problem {
     error: String,
@@ -41,8 +39,8 @@ struct Problem {
     hint: Option<String>,
 }
 
-impl Answer {
-    /// The value of an answer with this status; others say why there is none.
+impl Response {
+    /// Parses the body if the status is one of `statuses`. Otherwise returns the API's error.
     pub fn value<T: DeserializeOwned>(&self, statuses: &[u16]) -> Result<T, Error> {
         if statuses.contains(&self.status) {
             return Ok(serde_json::from_slice(&self.body)?);
@@ -58,168 +56,112 @@ impl Api {
         Self { socket: socket.into() }
     }
 
-    /// Asks for a value.
+    /// Sends a GET request and parses the response.
     pub fn read<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.ask_steadily("GET", target, None::<&()>, TIMEOUT)?.value(&[200])
     }
 
-    /// As [`Self::ask`], for a request that does no harm if it is made twice: if the daemon becomes
-    /// another version before it answers, that one is asked.
+    /// Like [`Self::ask`], for an idempotent request: it is sent again if the daemon is upgraded before it responds.
     pub fn ask_steadily(
         &self,
         method: &str,
         target: &str,
         body: Option<&impl Serialize>,
         limit: Duration,
-    ) -> Result<Answer, Error> {
-        let mut answer = self.ask(method, target, body, limit);
-        let until = Instant::now() + SUCCESSION;
-        let mut was_cut = false;
+    ) -> Result<Response, Error> {
+        let mut response = self.ask(method, target, body, limit);
+        let until = Instant::now() + UPGRADE_TIMEOUT;
+        let mut was_closed = false;
         while Instant::now() < until {
-            was_cut |= matches!(&answer, Err(Error::Io(error)) if is_end(error));
-            let is_away = matches!(answer, Err(Error::Io(_) | Error::Connect { .. }));
-            if !(was_cut && is_away) {
+            was_closed |= matches!(&response, Err(Error::Io(error)) if is_closed(error));
+            let is_unavailable = matches!(response, Err(Error::Io(_) | Error::Connect { .. }));
+            if !(was_closed && is_unavailable) {
                 break;
             }
-            sleep(PAUSE);
-            answer = self.ask(method, target, body, limit);
+            sleep(RETRY_INTERVAL);
+            response = self.ask(method, target, body, limit);
         }
-        answer
+        response
     }
 
-    /// Sends a request and waits for the whole answer.
+    /// Sends a request and waits for the whole response.
     pub fn ask(
         &self,
         method: &str,
         target: &str,
         body: Option<&impl Serialize>,
         limit: Duration,
-    ) -> Result<Answer, Error> {
-        let mut received = Received::of(self.send(method, target, body)?, limit)?;
-        let mut body = Vec::new();
-        while let Some(piece) = received.next()? {
-            body.extend_from_slice(&piece);
-        }
-        Ok(Answer { status: received.status, body })
+    ) -> Result<Response, Error> {
+        self.exchange(method, target, body, limit, |_| Ok(()))
     }
 
-    /// Calls `take` with the data of each event until the daemon ends the stream.
+    /// Calls `on_event` with the data of each event until the daemon ends the stream.
     pub fn follow(
         &self,
         target: &str,
-        mut take: impl FnMut(&str) -> Result<(), Error>,
+        mut on_event: impl FnMut(&str) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut received = Received::of(self.send("GET", target, None::<&()>)?, TIMEOUT)?;
-        let is_stream = received.status == 200;
-        let mut text = Vec::new();
-        while let Some(piece) = received.next()? {
-            text.extend_from_slice(&piece);
-            while is_stream && let Some(end) = text.iter().position(|&byte| byte == b'\n') {
-                let line: Vec<u8> = text.drain(..=end).collect();
+        let response = self.exchange("GET", target, None::<&()>, TIMEOUT, |body| {
+            while let Some(end) = body.iter().position(|&byte| byte == b'\n') {
+                let line: Vec<u8> = body.drain(..=end).collect();
                 if let Some(data) = line.strip_prefix(b"data: ") {
-                    take(String::from_utf8_lossy(data).trim_end())?;
+                    on_event(String::from_utf8_lossy(data).trim_end())?;
                 }
             }
-        }
-        if is_stream {
-            return Ok(());
-        }
-        Answer { status: received.status, body: text }.value(&[])
+            Ok(())
+        })?;
+        if response.status == 200 { Ok(()) } else { response.value(&[]) }
     }
 
-    fn send(
+    /// If the status is 200, `on_body` may drain the body after each read.
+    fn exchange(
         &self,
         method: &str,
         target: &str,
         body: Option<&impl Serialize>,
-    ) -> Result<UnixStream, Error> {
+        limit: Duration,
+        mut on_body: impl FnMut(&mut Vec<u8>) -> Result<(), Error>,
+    ) -> Result<Response, Error> {
         let failed = |error| Error::Connect { path: self.socket.clone(), error };
         let mut stream = UnixStream::connect(&self.socket).map_err(failed)?;
         if let Some(pid) = sys::process::at_other_end(&stream).filter(|pid| is_held(*pid)) {
             return Err(Error::Suspended(pid));
         }
-        let mut head = Head::request(method.as_bytes(), target.as_bytes(), Version::Http11);
-        head.add(b"host", b"localhost");
-        head.add(b"connection", b"close");
-        let body = body.map(serde_json::to_vec).transpose()?;
-        if let Some(body) = &body {
-            head.add(b"content-type", b"application/json");
-            head.add(b"content-length", body.len().to_string().as_bytes());
-        }
-        let mut text = Vec::new();
-        write_head(&head, &mut text);
-        text.extend(body.unwrap_or_default());
-        // A daemon that has too many clients answers before it has read anything.
-        let _ = stream.write_all(&text);
-        Ok(stream)
-    }
-}
-
-/// An answer on its way.
-struct Received {
-    stream: UnixStream,
-    status: u16,
-    body: Body,
-    input: Vec<u8>,
-}
-
-impl Received {
-    /// Reads the head of an answer.
-    fn of(stream: UnixStream, limit: Duration) -> Result<Self, Error> {
         stream.set_read_timeout(Some(limit))?;
-        let (mut head, mut input) = (Head::default(), Vec::new());
-        let mut piece = [0; 4096];
-        loop {
-            let length = (&stream).read(&mut piece).map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock => io::Error::other("timed out"),
-                _ => error,
-            })?;
-            if length == 0 {
-                let reason = "the daemon exited or was upgraded before it responded; try again";
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason).into());
-            }
-            input.extend_from_slice(&piece[..length]);
-            let parsed = parse_response(&input, &mut head, b"GET", &Limits::default(), false);
-            if let Some(parsed) = parsed.map_err(io::Error::other)? {
-                input.drain(..parsed.length);
-                let (status, body) = (head.status(), Body::new(parsed.framing));
-                return Ok(Self { stream, status, body, input });
+        let body = body.map(serde_json::to_vec).transpose()?;
+        let request = client::request(method, target, &[("host", "localhost")], body.as_deref());
+        // A daemon that has too many clients responds without reading the request.
+        let _ = stream.write_all(&request);
+        let mut response = client::Response::default();
+        while !response.is_complete() && read_more(&mut stream, &mut response)? {
+            if response.head.status() == 200 {
+                on_body(&mut response.body)?;
             }
         }
+        Ok(Response { status: response.head.status(), body: response.body })
     }
+}
 
-    /// The next part of the body; `None` at its end.
-    fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        while !self.body.is_done() {
-            if self.input.is_empty() {
-                let mut piece = vec![0; 64 << 10];
-                let length = self.stream.read(&mut piece)?;
-                if length == 0 && self.body.may_close() {
-                    return Ok(None);
-                }
-                if length == 0 {
-                    return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-                }
-                piece.truncate(length);
-                self.input = piece;
-            }
-            let piece = self.body.advance(&self.input).map_err(io::Error::other)?;
-            let data = self.input[piece.data].to_vec();
-            self.input.drain(..piece.consumed);
-            if !data.is_empty() {
-                return Ok(Some(data));
-            }
-        }
-        Ok(None)
+/// Reads more of a response. Returns `false` if it has ended with the connection.
+fn read_more(stream: &mut UnixStream, response: &mut client::Response) -> io::Result<bool> {
+    const EXITED: &str = "the daemon exited or was upgraded before it responded; try again";
+    let mut buffer = vec![0; 64 << 10];
+    match (stream.read(&mut buffer), &response.decoder) {
+        (Ok(0), None) => Err(io::Error::new(ErrorKind::UnexpectedEof, EXITED)),
+        (Ok(0), Some(body)) if body.may_close() => Ok(false),
+        (Ok(0), Some(_)) => Err(ErrorKind::UnexpectedEof.into()),
+        (Ok(n), _) => response.receive(&buffer[..n]).map(|()| true).map_err(io::Error::other),
+        (Err(e), None) if e.kind() == ErrorKind::WouldBlock => Err(io::Error::other("timed out")),
+        (Err(e), _) => Err(e),
     }
 }
 
 /// Whether the daemon has closed the connection.
-fn is_end(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
 }
 
-/// A text as a part of a target.
+/// Percent-encodes a part of a request target.
 pub fn encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -4,6 +4,7 @@
 //! forwarded.
 
 mod body;
+pub mod client;
 mod headers;
 mod hijack;
 mod host;

@@ -235,3 +235,18 @@ fn lenient_parser_accepts_an_incomplete_version() {
         assert_eq!(out, format!("HTTP/{version} 200 OK\r\n\r\n").as_bytes());
     }
 }
+
+#[test]
+fn client_skips_informational_responses_and_decodes_chunks_in_any_split() {
+    let text =
+        b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
+                 2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n";
+    use standfast_http::h1::client::Response;
+    for size in 1..=text.len() {
+        for (mut response, body) in [(Response::default(), "hello"), (Response::head_only(), "")] {
+            text.chunks(size).for_each(|bytes| response.receive(bytes).unwrap());
+            assert!(response.is_complete() && response.raw_head.starts_with(b"HTTP/1.1 200"));
+            assert_eq!((response.head.status(), &*response.body), (200, body.as_bytes()));
+        }
+    }
+}
