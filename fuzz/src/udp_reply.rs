@@ -31,8 +31,8 @@ pub fn run(data: &[u8]) {
             match mismatch {
                 Mismatch::Length { .. } => assert!(!in_range),
                 Mismatch::Short { .. } => assert!(reply.is_empty() && !wanted.pattern.is_empty()),
-                Mismatch::Byte { at, came, .. } => {
-                    assert!(!agrees(at) && reply[at] == came && (0..at).all(agrees));
+                Mismatch::Byte { at, received, .. } => {
+                    assert!(!agrees(at) && reply[at] == received && (0..at).all(agrees));
                 }
             }
         }

@@ -23,7 +23,6 @@ use crate::outcome::{Cause, Failure, Seconds, Success, Weight};
 /// Why a script counts as failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScriptFailure {
-    /// Its exit status.
     #[error("exit status {status}, expected 0{}", if *.dynamic { " or 2-255" } else { "" })]
     Exited {
         /// 1..=255.
@@ -36,37 +35,31 @@ pub enum ScriptFailure {
     Signalled(i32),
     /// It timed out and was terminated.
     #[error("timed out after {}", Seconds(*.within))]
-    TimedOut {
-        /// The timeout.
-        within: Duration,
-    },
+    TimedOut { within: Duration },
     /// This many processes of earlier runs ignore SIGKILL. The next run waits for the backoff to
     /// end.
     #[error("not started: it hangs, and {count} of its processes cannot be killed")]
-    Unkillable {
-        /// So many.
-        count: u32,
-    },
+    Unkillable { count: u32 },
     /// It could not be started: the system's error and a hint.
     #[error("not started: {0}")]
     NotStarted(String),
     /// It could not be started for now: no descriptors, processes or memory left, or its file is being written.
     #[error("not started: {0}")]
-    NotNow(String),
+    TemporarilyNotStarted(String),
 }
 
 impl From<ScriptFailure> for Cause {
     fn from(failure: ScriptFailure) -> Self {
         match failure {
-            ScriptFailure::NotNow(_) => Self::ours(&failure, false),
+            ScriptFailure::TemporarilyNotStarted(_) => Self::ours(&failure, false),
             ScriptFailure::NotStarted(_) => Self::ours(&failure, true),
             _ => Self::answer(&failure),
         }
     }
 }
 
-/// A file that is open for writing and does not change any more may stay so: its servers must not wait for ever.
-fn will_pass(obstacle: Obstacle, script: &ScriptCommand) -> bool {
+/// Whether an obstacle is temporary. A file that is open for writing but no longer changes may stay open forever.
+fn is_transient(obstacle: Obstacle, script: &ScriptCommand) -> bool {
     const STALLED: Duration = Duration::from_secs(10);
     let age = || std::fs::metadata(&script.program).ok()?.modified().ok()?.elapsed().ok();
     obstacle == Obstacle::Shortage
@@ -85,26 +78,26 @@ pub async fn run(
     owner: u64,
     reaper: &ChildReaper,
 ) -> Result<Success, Failure> {
-    let began = Instant::now();
-    let fail = |failure: ScriptFailure| Err(Failure::local(failure, began.elapsed()));
+    let started = Instant::now();
+    let fail = |failure: ScriptFailure| Err(Failure::local(failure, started.elapsed()));
     // The duration of these is meaningless.
     let end = |failure: ScriptFailure| Err(Failure::local(failure, Duration::ZERO));
-    if let Some(count) = reaper.living.unkillable(owner, began) {
+    if let Some(count) = reaper.running.unkillable(owner, started) {
         return end(ScriptFailure::Unkillable { count });
     }
     let script = match reaper.start(script, owner, Kind::MiscCheck) {
         Ok(script) => script,
-        Err(not_started) if will_pass(not_started.obstacle, script) => {
-            return end(ScriptFailure::NotNow(not_started.reason));
+        Err(not_started) if is_transient(not_started.obstacle, script) => {
+            return end(ScriptFailure::TemporarilyNotStarted(not_started.reason));
         }
         Err(not_started) => return fail(ScriptFailure::NotStarted(not_started.reason)),
     };
     // On timeout the script is dropped, and the reaper terminates it in the background.
-    match script.outcome(Deadline::since(began, timeout)).await {
-        Outcome::Exited(status) => match judge(status, dynamic) {
+    match script.outcome(Deadline::since(started, timeout)).await {
+        Outcome::Exited(status) => match interpret_status(status, dynamic) {
             Some(weight) => Ok(Success {
                 weight,
-                ..Success::new(format!("exit status {status}"), began.elapsed())
+                ..Success::new(format!("exit status {status}"), started.elapsed())
             }),
             None => fail(ScriptFailure::Exited { status, dynamic }),
         },
@@ -115,7 +108,7 @@ pub async fn run(
 }
 
 /// Runs a command like [`run`], and returns how it ended without interpreting it. Only its timeout ends the
-/// command. Drop the future only at shutdown: the command then runs on, and nobody here reaps it.
+/// command. Drop the future only at shutdown: the command then keeps running, and is not reaped here.
 ///
 /// # Errors
 /// There are no descriptors, processes or memory for it, which is not the fault of the command.
@@ -125,19 +118,19 @@ pub async fn outcome(
     owner: u64,
     reaper: &ChildReaper,
 ) -> Result<Outcome, NotStarted> {
-    let began = Instant::now();
-    if let Some(count) = reaper.living.unkillable(owner, began) {
+    let started = Instant::now();
+    if let Some(count) = reaper.running.unkillable(owner, started) {
         return Ok(Outcome::NotStarted(ScriptFailure::Unkillable { count }.to_string()));
     }
     match reaper.start(command, owner, Kind::ExternalCheck) {
-        Ok(script) => Ok(script.outcome(Deadline::since(began, within)).await),
+        Ok(script) => Ok(script.outcome(Deadline::since(started, within)).await),
         Err(not_started) if not_started.obstacle == Obstacle::Shortage => Err(not_started),
         Err(not_started) => Ok(Outcome::NotStarted(not_started.reason)),
     }
 }
 
 /// Interprets an exit status: `None` for failure, otherwise the weight, if any.
-fn judge(status: i32, dynamic: bool) -> Option<Option<Weight>> {
+fn interpret_status(status: i32, dynamic: bool) -> Option<Option<Weight>> {
     match (status, dynamic) {
         (0, _) => Some(None),
         (2..=255, true) => Some(Some(Weight::Set(status.unsigned_abs() - 2))),
@@ -150,15 +143,15 @@ fn judge(status: i32, dynamic: bool) -> Option<Option<Weight>> {
 #[derive(Debug)]
 pub struct ChildReaper {
     orphans: UnboundedSender<Process>,
-    living: Rc<RunningScripts>,
+    running: Rc<RunningScripts>,
 }
 
-/// The originals end their scripts differently, and scripts with locks rely on that.
+/// Keepalived and HAProxy terminate their scripts differently, and scripts with locks rely on that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// Keepalived terminates it at a reload or stop.
     MiscCheck,
-    /// HAProxy lets it run on then.
+    /// HAProxy leaves it running at a reload or stop.
     ExternalCheck,
 }
 
@@ -167,10 +160,10 @@ enum Kind {
 struct RunningScripts {
     /// Excludes those that cannot be killed.
     count: Cell<usize>,
-    fewer: Notify,
+    on_exit: Notify,
     unkillable: RefCell<HashMap<u64, Unkillable>>,
     cancelled: RefCell<Cancelled<u64>>,
-    fewer_cancelled: Notify,
+    on_cancelled_exit: Notify,
 }
 
 /// Processes of one owner that SIGKILL does not end, for example because a file system hangs.
@@ -181,13 +174,13 @@ struct Unkillable {
     since: Instant,
 }
 
-/// From SIGKILL to giving up.
-const DYING: Duration = Duration::from_secs(2);
+/// The time after SIGKILL at which a process counts as unkillable.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RunningScripts {
-    fn one_less(&self) {
+    fn decrement(&self) {
         self.count.set(self.count.get().saturating_sub(1));
-        self.fewer.notify_one();
+        self.on_exit.notify_one();
     }
 
     /// The number of unkillable processes of an owner, if it must not start another one yet. Each
@@ -199,14 +192,14 @@ impl RunningScripts {
         (now.saturating_duration_since(since) < pause).then_some(count)
     }
 
-    fn cannot_be_killed(&self, owner: u64, since: Instant) {
+    fn add_unkillable(&self, owner: u64, since: Instant) {
         let mut all = self.unkillable.borrow_mut();
         let count = all.get(&owner).map_or(0, |known| known.count) + 1;
         all.insert(owner, Unkillable { count, since });
     }
 
-    /// One of them has ended after all.
-    fn has_ended(&self, owner: u64) {
+    /// Records that an unkillable process has exited.
+    fn remove_unkillable(&self, owner: u64) {
         let mut all = self.unkillable.borrow_mut();
         match all.get_mut(&owner) {
             Some(known) if known.count > 1 => known.count -= 1,
@@ -227,15 +220,15 @@ impl ChildReaper {
                 spawn_local(process.end());
             }
         });
-        Self { orphans, living: Rc::default() }
+        Self { orphans, running: Rc::default() }
     }
 
     /// Waits for the cancelled runs that may hold the lock of a check's next run. `is_new`: it has not run yet.
     pub async fn await_cancelled(&self, owner: u64, program: &Path, is_new: bool) {
-        let awaited = || self.living.cancelled.borrow().awaited_until(&owner, program, is_new);
+        let awaited = || self.running.cancelled.borrow().awaited_until(&owner, program, is_new);
         while let Some(until) = awaited() {
-            let fewer = self.living.fewer_cancelled.notified();
-            if timeout_at(Instant::from_std(until), fewer).await.is_err() {
+            let on_exit = self.running.on_cancelled_exit.notified();
+            if timeout_at(Instant::from_std(until), on_exit).await.is_err() {
                 break;
             }
         }
@@ -243,8 +236,8 @@ impl ChildReaper {
 
     /// Waits until no script is running.
     pub async fn all_ended(&self) {
-        while self.living.count.get() > 0 {
-            self.living.fewer.notified().await;
+        while self.running.count.get() > 0 {
+            self.running.on_exit.notified().await;
         }
     }
 
@@ -255,8 +248,8 @@ impl ChildReaper {
         })?;
         match Readiness::new(&child) {
             Ok(end) => {
-                self.living.count.set(self.living.count.get() + 1);
-                let living = self.living.clone();
+                self.running.count.set(self.running.count.get() + 1);
+                let running = self.running.clone();
                 let process = Process {
                     child: Some(child),
                     program: command.program.clone(),
@@ -265,7 +258,7 @@ impl ChildReaper {
                     kind,
                     timed_out: false,
                     unkillable: false,
-                    living,
+                    running,
                 };
                 Ok(Script { process: Some(process), orphans: self.orphans.clone() })
             }
@@ -293,17 +286,16 @@ struct Process {
     child: Option<Child>,
     program: PathBuf,
     end: Readiness,
-    /// Whose it is.
     owner: u64,
     kind: Kind,
     timed_out: bool,
     unkillable: bool,
-    living: Rc<RunningScripts>,
+    running: Rc<RunningScripts>,
 }
 
 impl Process {
     async fn ended(&self) {
-        // Without a runtime nobody waits.
+        // This fails only if the runtime is shutting down.
         let _ = self.end.readable().await;
     }
 
@@ -318,8 +310,8 @@ impl Process {
         self.child.take().map(script::reap)
     }
 
-    /// A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
-    /// After the timeout of a `MISC_CHECK` only the wrapper is awaited, as in Keepalived.
+    /// Waits for the process group. A wrapper exits at once on SIGTERM, while the script that it has called may still
+    /// have a lock to remove. After the timeout of a `MISC_CHECK` only the wrapper is awaited, as in Keepalived.
     async fn cleaned_up(&self) {
         self.ended().await;
         while (self.kind == Kind::ExternalCheck || !self.timed_out)
@@ -332,22 +324,23 @@ impl Process {
         }
     }
 
-    /// Ends all processes of its group, which have got SIGTERM. A second one would interrupt their cleanup.
+    /// Terminates the process group, which has already received SIGTERM. A second SIGTERM would interrupt their
+    /// cleanup.
     async fn end(mut self) {
         let _ = timeout(KILL_CHECK_AFTER, self.cleaned_up()).await;
         // Kill what ignored SIGTERM. The script is not reaped yet, so its process group id cannot
         // have been reused.
         self.signal(GroupSignal::Kill);
-        let hangs = timeout(DYING, self.ended()).await.is_err();
+        let hangs = timeout(KILL_TIMEOUT, self.ended()).await.is_err();
         if !self.timed_out {
-            self.living.cancelled.borrow_mut().ended(self.owner);
-            self.living.fewer_cancelled.notify_waiters();
+            self.running.cancelled.borrow_mut().ended(self.owner);
+            self.running.on_cancelled_exit.notify_waiters();
         }
         if hangs {
             // Do not wait for it at shutdown either.
             self.unkillable = true;
-            self.living.cannot_be_killed(self.owner, Instant::now());
-            self.living.one_less();
+            self.running.add_unkillable(self.owner, Instant::now());
+            self.running.decrement();
             self.ended().await;
         }
         self.reap();
@@ -358,9 +351,9 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.signal(GroupSignal::Kill);
         if self.unkillable {
-            self.living.has_ended(self.owner);
+            self.running.remove_unkillable(self.owner);
         } else {
-            self.living.one_less();
+            self.running.decrement();
         }
     }
 }
@@ -395,7 +388,7 @@ impl Drop for Script {
             process.signal(GroupSignal::Terminate);
             if !process.timed_out {
                 let (owner, now) = (process.owner, Instant::now().into_std());
-                let mut cancelled = process.living.cancelled.borrow_mut();
+                let mut cancelled = process.running.cancelled.borrow_mut();
                 cancelled.add(owner, owner, process.program.clone(), now);
             }
             // At shutdown the process is dropped here or in the channel.
@@ -409,42 +402,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_statuses_say_what_keepalived_says() {
-        assert_eq!(judge(0, false), Some(None));
-        assert_eq!(judge(0, true), Some(None));
+    fn exit_statuses_are_interpreted_like_keepalived() {
+        assert_eq!(interpret_status(0, false), Some(None));
+        assert_eq!(interpret_status(0, true), Some(None));
         for (status, dynamic) in [(1, false), (1, true), (2, false), (255, false), (-1, true)] {
-            assert_eq!(judge(status, dynamic), None, "{status} {dynamic}");
+            assert_eq!(interpret_status(status, dynamic), None, "{status} {dynamic}");
         }
-        assert_eq!(judge(2, true), Some(Some(Weight::Set(0))));
-        assert_eq!(judge(255, true), Some(Some(Weight::Set(253))));
+        assert_eq!(interpret_status(2, true), Some(Some(Weight::Set(0))));
+        assert_eq!(interpret_status(255, true), Some(Some(Weight::Set(253))));
     }
 
     const ID: u64 = 3;
 
-    /// A look that is due every 10 s for a month, and all of whose scripts hang for good.
+    /// Simulates a probe every 10 s for a month, whose script always hangs.
     #[tokio::test(start_paused = true)]
     async fn scripts_that_cannot_be_killed_do_not_pile_up() {
-        let (living, began) = (RunningScripts::default(), Instant::now());
-        let mut started = 0;
-        for look in 0..30 * 24 * 360 {
-            let now = began + Duration::from_secs(10) * look;
-            if living.unkillable(ID, now).is_none() {
-                started += 1;
-                living.cannot_be_killed(ID, now);
+        let (running, started) = (RunningScripts::default(), Instant::now());
+        let mut runs = 0;
+        for probe in 0..30 * 24 * 360 {
+            let now = started + Duration::from_secs(10) * probe;
+            if running.unkillable(ID, now).is_none() {
+                runs += 1;
+                running.add_unkillable(ID, now);
             }
         }
-        assert!((15..25).contains(&started), "{started}");
-        // Others are not concerned, and when all have ended it looks at once.
-        let now = began + Duration::from_secs(30 * 24 * 3600);
-        assert_eq!(living.unkillable(4, now), None);
-        assert_eq!(living.unkillable(ID, now), Some(started));
-        (0..started).for_each(|_| living.has_ended(ID));
-        assert_eq!(living.unkillable(ID, now), None);
+        assert!((15..25).contains(&runs), "{runs}");
+        // Other checks are not affected, and the backoff ends when all processes have exited.
+        let now = started + Duration::from_secs(30 * 24 * 3600);
+        assert_eq!(running.unkillable(4, now), None);
+        assert_eq!(running.unkillable(ID, now), Some(runs));
+        (0..runs).for_each(|_| running.remove_unkillable(ID));
+        assert_eq!(running.unkillable(ID, now), None);
     }
 
-    /// It leaves its process group, which is all that we signal: as good as a process that hangs in
-    /// the kernel.
-    const FUGITIVE: &str = "$| = 1; my $other = fork() // die; if (!$other) { sleep 60; exit } \
+    /// A script that leaves its process group, and so escapes our signals like a process that hangs in the kernel.
+    const ESCAPING_SCRIPT: &str = "$| = 1; my $other = fork() // die; if (!$other) { sleep 60; exit } \
                             setpgrp($other, $other); setpgrp(0, $other) or die $!; \
                             open(my $file, '>', $ARGV[0]); print $file \"$other\\n\"; close $file; sleep 60";
 
@@ -454,7 +446,7 @@ mod tests {
         let file = directory.path().join("group");
         let command = ScriptCommand::new("/usr/bin/perl").with_args([
             "-e".to_owned(),
-            FUGITIVE.to_owned(),
+            ESCAPING_SCRIPT.to_owned(),
             file.display().to_string(),
         ]);
         let test = async {
@@ -465,23 +457,27 @@ mod tests {
                 text.strip_suffix('\n').and_then(|group| group.parse().ok())
             });
             let group = nix::unistd::Pid::from_raw(group.await);
-            // Its time is over.
+            // Cancel the script.
             drop(script);
             reaper.all_ended().await;
             let failure =
                 run(&command, Duration::from_secs(5), false, ID, &reaper).await.unwrap_err();
-            let wanted = ScriptFailure::Unkillable { count: 1 };
-            assert_eq!((failure.cause.is_ours(), &failure.cause), (false, &wanted.into()));
-            assert_eq!(failure.to_string(), failure.cause.to_string(), "no time");
+            let expected = ScriptFailure::Unkillable { count: 1 };
+            assert_eq!((failure.cause.is_ours(), &failure.cause), (false, &expected.into()));
+            assert_eq!(
+                failure.to_string(),
+                failure.cause.to_string(),
+                "the message has no duration"
+            );
             nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGKILL).unwrap();
-            wait_for(async || reaper.living.unkillable.borrow().is_empty().then_some(())).await;
+            wait_for(async || reaper.running.unkillable.borrow().is_empty().then_some(())).await;
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// A check that cannot ever start leaves its server up, also a dead one.
+    /// The failure must become permanent: a transient one leaves the server up, even if it is dead.
     #[tokio::test]
-    async fn real_time_a_script_that_is_being_written_has_no_result_for_a_while() {
+    async fn real_time_script_open_for_writing_is_a_transient_failure_at_first() {
         use std::os::unix::fs::OpenOptionsExt as _;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("check");
@@ -489,12 +485,12 @@ mod tests {
         let file = options.create_new(true).write(true).mode(0o755).open(&path).unwrap();
         let test = async {
             let (script, reaper) = (ScriptCommand::new(&path), ChildReaper::spawn());
-            for (age, is_lasting) in [(1, false), (60, true)] {
+            for (age, expected) in [(1, false), (60, true)] {
                 file.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
                 let failure = run(&script, Duration::from_secs(60), false, ID, &reaper).await;
                 let cause = failure.unwrap_err().cause;
                 assert!(
-                    matches!(cause, Cause::Ours { lasting, .. } if lasting == is_lasting),
+                    matches!(cause, Cause::Ours { permanent, .. } if permanent == expected),
                     "{cause:?}"
                 );
             }
@@ -510,7 +506,7 @@ mod tests {
         ScriptCommand::new("/bin/sh").with_args(args.map(str::to_owned))
     }
 
-    /// A lock that stays would let each later run fail.
+    /// A stale lock would make every later run fail.
     #[tokio::test]
     async fn real_time_a_cancelled_script_behind_a_wrapper_may_clean_up() {
         let directory = tempfile::tempdir().unwrap();
@@ -528,7 +524,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn real_time_a_run_does_not_meet_the_lock_of_a_cancelled_one() {
+    async fn real_time_next_run_waits_for_lock_of_cancelled_run() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("lock");
         let args = ["-c", r#"! [ -e "$0" ]"#, lock.to_str().unwrap()];
@@ -560,7 +556,7 @@ mod tests {
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// Waits in real time: only the other one stands still.
+    /// Polls in real time, because tokio's clock may be paused.
     async fn wait_for<T>(mut ready: impl AsyncFnMut() -> Option<T>) -> T {
         for _ in 0..20_000 {
             if let Some(value) = ready().await {
@@ -569,6 +565,6 @@ mod tests {
             std::thread::sleep(Duration::from_millis(1));
             tokio::task::yield_now().await;
         }
-        panic!("it does not come");
+        panic!("timed out waiting for the condition");
     }
 }

@@ -18,7 +18,7 @@ use crate::target::Target;
 /// # Errors
 /// Refused, reset, unreachable, timed out, or a local socket error.
 pub async fn connect_tcp(target: &Target) -> Result<TcpStream, Failure> {
-    connect_tcp_from(target, None, AfterConnect::Talk, |_| Ok(())).await
+    connect_tcp_from(target, None, AfterConnect::Exchange, |_| Ok(())).await
 }
 
 /// Like [`connect_tcp`], from a network namespace. `bind` gets the socket just before it connects.
@@ -28,23 +28,23 @@ pub async fn connect_tcp(target: &Target) -> Result<TcpStream, Failure> {
 pub async fn connect_tcp_from(
     target: &Target,
     namespace: Option<&str>,
-    then: AfterConnect,
+    after_connect: AfterConnect,
     bind: impl FnOnce(&SockRef<'_>) -> io::Result<()>,
 ) -> Result<TcpStream, Failure> {
-    let began = Instant::now();
-    let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
-    let socket = sys::netns::within(namespace, || Ok(begin_tcp(target, then, bind)));
-    let socket = socket.map_err(failed(Socket::Make)).and_then(|begun| begun).map_err(fail)?;
-    let made =
-        TcpStream::from_std(socket.into()).map_err(|error| fail(failed(Socket::Make)(error)))?;
+    let started = Instant::now();
+    let fail = |cause: Cause| Failure::new(cause, target.to, started.elapsed());
+    let socket = sys::netns::within(namespace, || Ok(begin_tcp(target, after_connect, bind)));
+    let socket = socket.map_err(failed(Socket::Create)).and_then(|result| result).map_err(fail)?;
+    let stream =
+        TcpStream::from_std(socket.into()).map_err(|error| fail(failed(Socket::Create)(error)))?;
     // A socket becomes writable when the connection succeeds or fails.
-    match within(target.timeout, made.writable()).await {
+    match within(target.timeout, stream.writable()).await {
         None => return Err(fail(Cause::NoAnswer { within: target.timeout })),
         Some(Err(error)) => return Err(fail(cause(&error, target.timeout))),
         Some(Ok(())) => {}
     }
-    match made.take_error() {
-        Ok(None) => Ok(made),
+    match stream.take_error() {
+        Ok(None) => Ok(stream),
         Ok(Some(error)) | Err(error) => Err(fail(cause(&error, target.timeout))),
     }
 }
@@ -53,7 +53,7 @@ pub async fn connect_tcp_from(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterConnect {
     /// Data is exchanged.
-    Talk,
+    Exchange,
     /// It may be closed at once. After a reset the server program does not see the connection.
     Close,
 }
@@ -64,14 +64,14 @@ pub enum AfterConnect {
 /// An immediate network error, or the socket call that failed.
 pub(crate) fn begin_tcp(
     target: &Target,
-    then: AfterConnect,
+    after_connect: AfterConnect,
     bind: impl FnOnce(&SockRef<'_>) -> io::Result<()>,
 ) -> Result<socket2::Socket, Cause> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = socket2::Socket::new(Domain::for_address(target.to), kind, Some(Protocol::TCP))
-        .map_err(failed(Socket::Make))?;
+        .map_err(failed(Socket::Create))?;
     if target.bind_address.is_some() {
-        // A port that leads to another server will do: traffic may have all of them.
+        // Share source ports with connections to other servers: traffic may have used up all of them.
         let _ = setsockopt(&socket, sockopt::IpBindAddressNoPort, &true);
     }
     prepare(&SockRef::from(&socket), target)?;
@@ -79,7 +79,7 @@ pub(crate) fn begin_tcp(
         // The port must be free for the next probe. A regular close would block it for a minute
         // (TIME_WAIT); a reset does not.
         sys::closing::by_reset(&socket);
-    } else if then == AfterConnect::Close {
+    } else if after_connect == AfterConnect::Close {
         // Delays the last ACK of the handshake, so that it is sent together with our FIN and saves
         // a packet. (A reset instead would abort the connection before the server accepts it.)
         // Failure does no harm.
@@ -101,10 +101,10 @@ pub(crate) fn begin_tcp(
 /// No route, or a local socket error.
 pub fn connect_udp(target: &Target) -> Result<UdpSocket, Failure> {
     let fail = |cause: Cause| Failure::new(cause, target.to, Duration::ZERO);
-    let socket = make(target, Type::DGRAM, Protocol::UDP).map_err(fail)?;
+    let socket = datagram_socket(target, Type::DGRAM, Protocol::UDP).map_err(fail)?;
     socket.connect(&target.to.into()).map_err(|error| fail(Cause::of(&error)))?;
     UdpSocket::from_std(socket.into())
-        .map_err(|error| fail(Cause::Socket { step: Socket::Make, error: Errno::of(&error) }))
+        .map_err(|error| fail(Cause::Socket { step: Socket::Create, error: Errno::of(&error) }))
 }
 
 /// The kernel gave up before our timeout (after fewer SYN retries): that is a timeout too.
@@ -116,23 +116,20 @@ pub(crate) fn cause(error: &io::Error, within: Duration) -> Cause {
 }
 
 /// A non-blocking, unconnected datagram socket, prepared for the target.
-///
-/// # Errors
-/// The socket call that failed.
-pub(crate) fn make(
+pub(crate) fn datagram_socket(
     target: &Target,
     kind: Type,
     protocol: Protocol,
 ) -> Result<socket2::Socket, Cause> {
     let domain = Domain::for_address(target.to);
     let socket = socket2::Socket::new(domain, kind.nonblocking().cloexec(), Some(protocol))
-        .map_err(failed(Socket::Make))?;
+        .map_err(failed(Socket::Create))?;
     // Without this option the kernel hides most ICMP errors, such as an unresolved neighbour.
     match target.to {
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4RecvErr, &true),
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvErr, &true),
     }
-    .map_err(|errno| failed(Socket::Make)(errno.into()))?;
+    .map_err(|errno| failed(Socket::Create)(errno.into()))?;
     prepare(&SockRef::from(&socket), target)?;
     Ok(socket)
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 /// A timer on a healthy machine is at most this late.
 const MAX_TIMER_DELAY: Duration = Duration::from_millis(50);
 
-/// Maximum number of extensions: on an overloaded machine the timeout must still come.
+/// Maximum number of extensions: on an overloaded machine the timeout must still expire.
 const MAX_EXTENSIONS: u8 = 3;
 
 /// A timeout for one or several operations.
@@ -21,7 +21,7 @@ const MAX_EXTENSIONS: u8 = 3;
 pub struct Deadline {
     until: Instant,
     limit: Duration,
-    left: u8,
+    extensions_left: u8,
 }
 
 impl Deadline {
@@ -31,12 +31,12 @@ impl Deadline {
     }
 
     /// Starts a timeout at a given time.
-    pub fn since(began: Instant, limit: Duration) -> Self {
-        Self { until: began + limit, limit, left: MAX_EXTENSIONS }
+    pub fn since(started: Instant, limit: Duration) -> Self {
+        Self { until: started + limit, limit, extensions_left: MAX_EXTENSIONS }
     }
 
     /// Limits the timeout to a deadline.
-    pub fn and_until(self, until: Instant) -> Self {
+    pub fn capped_at(self, until: Instant) -> Self {
         // A deadline that had passed before the start is not late.
         Self { until: self.until.min(until.max(Instant::now())), ..self }
     }
@@ -50,10 +50,10 @@ impl Deadline {
     /// but at most by the original timeout.
     pub fn extend(&mut self, now: Instant) -> bool {
         let late = now.saturating_duration_since(self.until);
-        if late < MAX_TIMER_DELAY || self.left == 0 {
+        if late < MAX_TIMER_DELAY || self.extensions_left == 0 {
             return false;
         }
-        self.left -= 1;
+        self.extensions_left -= 1;
         self.until = now + late.min(self.limit);
         true
     }
@@ -62,7 +62,7 @@ impl Deadline {
     pub async fn wait<F: Future>(&mut self, future: F) -> Option<F::Output> {
         let mut future = pin!(future);
         loop {
-            // The future is polled first: an answer that has arrived counts.
+            // The future is polled first: a response that has already arrived is accepted.
             if let Ok(output) = timeout_at(self.until, future.as_mut()).await {
                 return Some(output);
             }

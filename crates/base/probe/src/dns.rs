@@ -20,21 +20,18 @@ use crate::deadline::{self, Deadline};
 use crate::outcome::{Cause, Failure, Success};
 use crate::target::Target;
 
-/// A query and its expected answer.
+/// A query and its expected response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Dns {
-    /// What to ask for.
     #[serde(with = "record_number")]
     pub record: RecordType,
-    /// The name to query.
     pub name: String,
     /// Data of records that the answer must contain.
     pub expected: Vec<String>,
-    /// Where.
     pub target: Target,
 }
 
-/// A record type is passed on as its number.
+/// A record type is serialised as its number.
 mod record_number {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -49,7 +46,7 @@ mod record_number {
     }
 }
 
-/// The answer is not the expected one.
+/// How a response differs from the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DnsFailure {
     /// The name is not valid in DNS.
@@ -59,18 +56,16 @@ pub enum DnsFailure {
     #[error("DNS {}, expected NOERROR", message::code_name(*.0))]
     Code(u8),
     /// Expected records are missing.
-    #[error("the DNS response lacks {}; {}", .missing.join(", "), AddressList(.came))]
+    #[error("the DNS response lacks {}; {}", .missing.join(", "), RecordList(.received))]
     Missing {
         /// The missing records, as configured.
         missing: Box<[String]>,
-        /// Those that came.
-        came: Box<[String]>,
+        received: Box<[String]>,
     },
     /// Only datagrams that do not answer the query arrived before the timeout.
     #[error("no valid response within {}; ignored {count}, the last one {last}",
         crate::outcome::Seconds(*.within))]
-    Strays {
-        /// How many came.
+    OnlyUnrelated {
         count: u32,
         /// Why the last one was ignored.
         last: Stray,
@@ -79,8 +74,8 @@ pub enum DnsFailure {
     },
     /// The TCP response does not answer the query.
     #[error("a DNS response over TCP {0}")]
-    Stray(Stray),
-    /// Over TCP the connection was closed before the answer was complete.
+    Unrelated(Stray),
+    /// The TCP connection was closed before the response was complete.
     #[error("connection closed before the DNS response over TCP")]
     Closed,
     /// The records cannot be decoded.
@@ -95,91 +90,88 @@ impl From<DnsFailure> for Cause {
 }
 
 /// `it has 198.51.100.7`
-struct AddressList<'a>(&'a [String]);
+struct RecordList<'a>(&'a [String]);
 
-impl fmt::Display for AddressList<'_> {
+impl fmt::Display for RecordList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             [] => f.write_str("it is empty"),
-            came => write!(f, "it has {}", came.join(", ")),
+            received => write!(f, "it has {}", received.join(", ")),
         }
     }
 }
 
 /// Queries the name server.
-///
-/// # Errors
-/// The difference between expected and actual answer.
 pub async fn run(check: &Dns) -> Result<Success, Failure> {
-    let began = Instant::now();
-    let fail = |cause: Cause| Failure::new(cause, check.target.to, began.elapsed());
+    let started = Instant::now();
+    let fail = |cause: Cause| Failure::new(cause, check.target.to, started.elapsed());
     let query = Query::new(fastrand::u16(..), check.record, &check.name)
         .ok_or_else(|| fail(DnsFailure::Name(check.name.as_str().into()).into()))?;
-    let (mut answer, mut over) = (ask_over_udp(check, &query).await?, "");
-    if answer.0.truncated {
-        match ask_over_tcp(check, &query).await {
-            Ok(whole) => (answer, over) = (whole, " over TCP"),
+    let (mut response, mut suffix) = (query_over_udp(check, &query).await?, "");
+    if response.0.truncated {
+        match query_over_tcp(check, &query).await {
+            Ok(whole) => (response, suffix) = (whole, " over TCP"),
             Err(failure) if !check.expected.is_empty() => return Err(failure),
             // Many name servers are reached by UDP only.
-            Err(_) => over = ", truncated",
+            Err(_) => suffix = ", truncated",
         }
     }
-    let (head, bytes) = answer;
+    let (head, bytes) = response;
     if head.code != 0 {
         return Err(fail(DnsFailure::Code(head.code).into()));
     }
     if !check.expected.is_empty() {
-        let came = records(&bytes).ok_or_else(|| fail(DnsFailure::Unreadable.into()))?;
-        let missing = message::missing(&check.expected, &came);
+        let received = records(&bytes).ok_or_else(|| fail(DnsFailure::Unreadable.into()))?;
+        let missing = message::missing(&check.expected, &received);
         if !missing.is_empty() {
-            let (missing, came) = (missing.into(), came.into());
-            return Err(fail(DnsFailure::Missing { missing, came }.into()));
+            let (missing, received) = (missing.into(), received.into());
+            return Err(fail(DnsFailure::Missing { missing, received }.into()));
         }
     }
-    let text = format!("DNS NOERROR, answers: {}{over}", head.answers);
-    Ok(Success::new(text, began.elapsed()))
+    let text = format!("DNS NOERROR, answers: {}{suffix}", head.answers);
+    Ok(Success::new(text, started.elapsed()))
 }
 
-/// Sends one query. Unrelated datagrams (late or spoofed answers) are ignored.
-async fn ask_over_udp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Failure> {
-    let began = Instant::now();
+/// Sends one query. Unrelated datagrams (late or spoofed responses) are ignored.
+async fn query_over_udp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Failure> {
+    let started = Instant::now();
     let target = &check.target;
-    let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
+    let fail = |cause: Cause| Failure::new(cause, target.to, started.elapsed());
     let socket = connect_udp(target)?;
     socket.send(query.bytes()).await.map_err(|error| fail(Cause::of_datagram(&error)))?;
     // The timeout starts after sending, as in `udp::run`.
     let (within, mut deadline) = (target.timeout, Deadline::new(target.timeout));
-    // Without EDNS an answer has at most 512 bytes (RFC 1035 §4.2.1); servers may send more.
+    // Without EDNS a response has at most 512 bytes (RFC 1035 §4.2.1); servers may send more.
     let mut buffer = vec![0; 4096];
-    let mut strays: Option<(u32, Stray)> = None;
+    let mut unrelated: Option<(u32, Stray)> = None;
     loop {
         let count = match deadline.wait(socket.recv(&mut buffer)).await {
             Some(Ok(count)) => count,
             Some(Err(error)) => return Err(fail(Cause::of(&error))),
             None => {
-                return Err(fail(match strays {
+                return Err(fail(match unrelated {
                     None => Cause::NoAnswer { within },
-                    Some((count, last)) => DnsFailure::Strays { count, last, within }.into(),
+                    Some((count, last)) => DnsFailure::OnlyUnrelated { count, last, within }.into(),
                 }));
             }
         };
         let bytes = buffer.get(..count).unwrap_or_default();
         match head(bytes, query) {
             Ok(head) => return Ok((head, bytes.to_vec())),
-            Err(stray) => {
-                let before = strays.map_or(0, |(count, _)| count);
-                strays = Some((before.saturating_add(1), stray));
+            Err(reason) => {
+                let before = unrelated.map_or(0, |(count, _)| count);
+                unrelated = Some((before.saturating_add(1), reason));
             }
         }
     }
 }
 
 /// Queries over TCP (RFC 7766 §8: each message has a length prefix).
-async fn ask_over_tcp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Failure> {
-    let began = Instant::now();
+async fn query_over_tcp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Failure> {
+    let started = Instant::now();
     let target = &check.target;
     let within = target.timeout;
-    let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
+    let fail = |cause: Cause| Failure::new(cause, target.to, started.elapsed());
     let mut stream = connect_tcp(target).await?;
     let exchange = async {
         stream.write_all(&query.with_length()).await?;
@@ -198,7 +190,7 @@ async fn ask_over_tcp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Fai
     };
     match head(&bytes, query) {
         Ok(head) => Ok((head, bytes)),
-        Err(stray) => Err(fail(DnsFailure::Stray(stray).into())),
+        Err(reason) => Err(fail(DnsFailure::Unrelated(reason).into())),
     }
 }
 

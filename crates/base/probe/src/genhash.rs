@@ -48,10 +48,10 @@ Either long or short options are allowed.
 /// was printed, otherwise 1.
 pub fn genhash(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let result = match Options::parse(args) {
-        Ok(Some(order)) => order.carry_out(out).map_err(|error| format!("{error}\n")),
+        Ok(Some(parsed)) => parsed.run(out).map_err(|error| format!("{error}\n")),
         Ok(None) => out.write_all(USAGE.as_bytes()).map_err(|error| format!("{error}\n")),
-        Err(complaint) if complaint.is_empty() => Err(USAGE.to_owned()),
-        Err(complaint) => Err(format!("{complaint}\n{USAGE}")),
+        Err(message) if message.is_empty() => Err(USAGE.to_owned()),
+        Err(message) => Err(format!("{message}\n{USAGE}")),
     };
     match result {
         Ok(()) => 0,
@@ -105,7 +105,7 @@ impl Options {
     /// A message; empty if the usage text is enough.
     fn parse(args: &[String]) -> Result<Option<Self>, String> {
         let (mut server, mut port, mut url) = (None, None, None);
-        let mut order = Self {
+        let mut parsed = Self {
             target: Target::new(SocketAddr::from(([0, 0, 0, 0], 0))),
             url: String::new(),
             virtualhost: None,
@@ -121,9 +121,9 @@ impl Options {
         for (letter, value) in options {
             let invalid = |what: &str| Err(format!("invalid {what} '{value}'"));
             match letter {
-                'S' => order.tls = true,
-                'I' => order.sni = true,
-                'v' => order.verbose = true,
+                'S' => parsed.tls = true,
+                'I' => parsed.sni = true,
+                'v' => parsed.verbose = true,
                 's' => match value.parse::<IpAddr>() {
                     Ok(address) => server = Some(address),
                     Err(_) => return Err(format!("server should be an IP, not {value}")),
@@ -133,19 +133,19 @@ impl Options {
                     _ => return invalid("port number"),
                 },
                 'u' => url = Some(value),
-                'V' => order.virtualhost = Some(value),
+                'V' => parsed.virtualhost = Some(value),
                 'm' => match value.parse::<u32>() {
-                    Ok(mark) => order.target.mark = Some(mark).filter(|mark| *mark != 0),
+                    Ok(mark) => parsed.target.mark = Some(mark).filter(|mark| *mark != 0),
                     Err(_) => return invalid("fwmark"),
                 },
                 't' => match value.parse::<u32>() {
                     Ok(seconds @ 1..) => {
-                        order.target.timeout = Duration::from_secs(seconds.into());
+                        parsed.target.timeout = Duration::from_secs(seconds.into());
                     }
                     _ => return invalid("timeout"),
                 },
                 'P' => {
-                    order.protocol = match &*value {
+                    parsed.protocol = match &*value {
                         "1.0" => Version::V10,
                         "1.0c" | "1.0C" => Version::V10Close,
                         "1.1" | "1.1c" | "1.1C" => Version::V11,
@@ -158,15 +158,16 @@ impl Options {
         let (Some(server), Some(port), Some(url)) = (server, port, url) else {
             return Err(String::new());
         };
-        order.target.to = SocketAddr::new(server, port);
-        order.url = url;
-        Ok(Some(order))
+        parsed.target.to = SocketAddr::new(server, port);
+        parsed.url = url;
+        Ok(Some(parsed))
     }
 
-    fn carry_out(&self, out: &mut dyn Write) -> Result<(), Error> {
+    fn run(&self, out: &mut dyn Write) -> Result<(), Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let began = Instant::now();
-        let mut page = Page { out, digest: Md5::new(), verbose: self.verbose, begun: false };
+        let started = Instant::now();
+        let mut page =
+            Page { out, digest: Md5::new(), verbose: self.verbose, has_body_title: false };
         runtime.block_on(self.fetch(&mut page))?;
         let digest: [u8; 16] = page.digest.finalize().into();
         let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -178,14 +179,14 @@ impl Options {
         }
         writeln!(out, "{hex}")?;
         if self.verbose {
-            let time = began.elapsed().as_micros();
+            let time = started.elapsed().as_micros();
             writeln!(out, "\nGlobal response time for [{}] = {time} usecs", self.url)?;
         }
         Ok(out.flush()?)
     }
 
     async fn fetch(&self, page: &mut Page<'_>) -> Result<(), Error> {
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let to = self.target.to;
         let tcp = connect_tcp(&self.target).await?;
         let result = if self.tls {
@@ -194,14 +195,14 @@ impl Options {
             let (clients, within) = (Clients::default(), self.target.timeout);
             match tls::handshake(&clients, &settings, name, to.ip(), tcp, within).await {
                 Ok(stream) => self.exchange(stream, page).await,
-                Err(cause) => Err(Trouble::Cause(cause)),
+                Err(cause) => Err(FetchError::Cause(cause)),
             }
         } else {
             self.exchange(tcp, page).await
         };
-        result.map_err(|trouble| match trouble {
-            Trouble::Cause(cause) => Error::Failure(Failure::new(cause, to, began.elapsed())),
-            Trouble::Output(error) => Error::Output(error),
+        result.map_err(|error| match error {
+            FetchError::Cause(cause) => Error::Failure(Failure::new(cause, to, started.elapsed())),
+            FetchError::Output(error) => Error::Output(error),
         })
     }
 
@@ -209,7 +210,7 @@ impl Options {
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         page: &mut Page<'_>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), FetchError> {
         let within = self.target.timeout;
         let to = self.target.to;
         let request = http::request(self.protocol, &self.url, self.virtualhost.as_deref(), to);
@@ -223,15 +224,17 @@ impl Options {
         }
         let mut response = Response::to(self.protocol);
         let mut buffer = vec![0; 16 * 1024];
-        let malformed = |error| Trouble::Cause(HttpFailure::from(error).into());
+        let malformed = |error| FetchError::Cause(HttpFailure::from(error).into());
         loop {
             let count = match timeout(within, stream.read(&mut buffer)).await {
                 Ok(Ok(count)) => count,
                 Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
                 Ok(Err(error)) => return Err(cause(&error).into()),
-                Err(_) if response.taken() == 0 => return Err(Cause::NoAnswer { within }.into()),
+                Err(_) if response.bytes_received() == 0 => {
+                    return Err(Cause::NoAnswer { within }.into());
+                }
                 Err(_) => {
-                    let bytes = response.taken();
+                    let bytes = response.bytes_received();
                     return Err(Cause::from(HttpFailure::Stalled { within, bytes }).into());
                 }
             };
@@ -247,7 +250,7 @@ impl Options {
                     }
                 })
                 .map_err(malformed)?;
-            printed.map_err(Trouble::Output)?;
+            printed.map_err(FetchError::Output)?;
             if progress == Progress::Complete {
                 return Ok(());
             }
@@ -255,12 +258,12 @@ impl Options {
     }
 }
 
-enum Trouble {
+enum FetchError {
     Cause(Cause),
     Output(io::Error),
 }
 
-impl From<Cause> for Trouble {
+impl From<Cause> for FetchError {
     fn from(cause: Cause) -> Self {
         Self::Cause(cause)
     }
@@ -280,15 +283,15 @@ fn options(args: &[String]) -> Result<Vec<(char, String)>, String> {
                 None => (long, None),
             };
             let exact = OPTIONS.iter().find(|(long, ..)| *long == name);
-            let mut begin = OPTIONS.iter().filter(|(long, ..)| long.starts_with(name));
-            let option = match (exact, begin.next(), begin.next()) {
+            let mut prefixed = OPTIONS.iter().filter(|(long, ..)| long.starts_with(name));
+            let option = match (exact, prefixed.next(), prefixed.next()) {
                 (Some(option), ..) | (None, Some(option), None) => option,
                 (None, None, _) => return Err(format!("unrecognized option '{arg}'")),
                 _ => return Err(format!("option '{arg}' is ambiguous")),
             };
             let value = match (option.2, value) {
                 (true, Some(value)) => value,
-                (true, None) => args.next().cloned().ok_or_else(|| needs(arg))?,
+                (true, None) => args.next().cloned().ok_or_else(|| missing_argument(arg))?,
                 (false, None) => String::new(),
                 (false, Some(_)) => return Err(format!("option '--{name}' takes no argument")),
             };
@@ -303,7 +306,7 @@ fn options(args: &[String]) -> Result<Vec<(char, String)>, String> {
                 if option.2 {
                     value = letters.by_ref().collect();
                     if value.is_empty() {
-                        value = args.next().cloned().ok_or_else(|| needs(arg))?;
+                        value = args.next().cloned().ok_or_else(|| missing_argument(arg))?;
                     }
                 }
                 found.push((letter, value));
@@ -319,7 +322,7 @@ fn options(args: &[String]) -> Result<Vec<(char, String)>, String> {
     }
 }
 
-fn needs(option: &str) -> String {
+fn missing_argument(option: &str) -> String {
     format!("option '{option}' requires an argument")
 }
 
@@ -328,7 +331,7 @@ struct Page<'a> {
     out: &'a mut dyn Write,
     digest: Md5,
     verbose: bool,
-    begun: bool,
+    has_body_title: bool,
 }
 
 impl Page<'_> {
@@ -350,7 +353,7 @@ impl Page<'_> {
                 if !self.verbose {
                     return Ok(());
                 }
-                if !std::mem::replace(&mut self.begun, true) {
+                if !std::mem::replace(&mut self.has_body_title, true) {
                     title(self.out, "       HTML Buffer       ")?;
                 }
                 dump(self.out, part)
@@ -369,11 +372,11 @@ fn title(out: &mut dyn Write, text: &str) -> io::Result<()> {
 fn dump(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     for (line, bytes) in bytes.chunks(16).enumerate() {
         write!(out, "{:04}  ", line * 16)?;
-        for place in 0..16 {
-            if place == 8 {
+        for column in 0..16 {
+            if column == 8 {
                 write!(out, "- ")?;
             }
-            match bytes.get(place) {
+            match bytes.get(column) {
                 Some(byte) => write!(out, "{byte:02x} ")?,
                 None => write!(out, "   ")?,
             }

@@ -9,7 +9,7 @@
 //!        target, deadline, outcome        address, timeout, result
 //! ```
 //!
-//! A module imports only from those below it. The schedule, the meaning of a failure and the
+//! A module imports only those below it. The schedule, the meaning of a failure and the
 //! configuration language are up to the caller. For another protocol, open a stream with
 //! [`connect_tcp`] and secure it with [`tls::handshake`].
 #![forbid(unsafe_code)]

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A successful probe.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Success {
-    /// The answer: `connected`, `HTTP 200, 5 bytes`.
+    /// A summary: `connected`, `HTTP 200, 5 bytes`.
     pub detail: Cow<'static, str>,
     /// The weight that the probe sets; `None`: as configured.
     pub weight: Option<Weight>,
@@ -43,11 +42,9 @@ pub enum Weight {
 
 /// A failed probe.
 ///
-/// Displayed as expected and actual answer:
-/// `HTTP 503, wanted 200-299, from 198.51.100.11:80 after 41 ms`.
+/// Displayed as actual and expected response: `HTTP 503, expected 200-299, from 198.51.100.11:80 after 41 ms`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
-    /// What went wrong.
     pub cause: Cause,
     /// The probed address; `None` without a network.
     pub from: Option<SocketAddr>,
@@ -98,7 +95,6 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// What went wrong.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Cause {
     /// The server's side refused the connection (RST, or ICMP port unreachable).
@@ -110,7 +106,7 @@ pub enum Cause {
     /// The server is unreachable (ICMP, no route, no neighbour).
     #[error("{0}")]
     Unreachable(Errno),
-    /// Timed out without an answer.
+    /// Timed out without a response.
     #[error("no response within {}", Seconds(*.within))]
     NoAnswer {
         /// The configured timeout.
@@ -118,25 +114,19 @@ pub enum Cause {
     },
     /// The local socket could not be created as configured: this says nothing about the server.
     #[error("cannot {step}: {error}")]
-    Socket {
-        /// The step that failed.
-        step: Socket,
-        /// The system's reason.
-        error: Errno,
-    },
-    /// An unexpected answer, described by its protocol.
+    Socket { step: Socket, error: Errno },
+    /// An unexpected response, described by its protocol.
     #[error("{0}")]
     Answer(Box<str>),
-    /// The server speaks TLS with us, and its certificate is not accepted.
+    /// The server's TLS certificate was rejected.
     #[error("{0}")]
     Certificate(Box<str>),
     /// A local problem prevented the probe.
     #[error("{reason}")]
     Ours {
-        /// The reason.
         reason: Box<str>,
         /// See [`Cause::is_lasting`].
-        lasting: bool,
+        permanent: bool,
     },
 }
 
@@ -144,7 +134,7 @@ impl Cause {
     /// The cause of an error when connecting, reading or writing.
     pub fn of(error: &std::io::Error) -> Self {
         use std::io::ErrorKind;
-        let ours = || Self::Socket { step: Socket::Connect, error: Errno::of(error) };
+        let local = || Self::Socket { step: Socket::Connect, error: Errno::of(error) };
         match error.kind() {
             ErrorKind::ConnectionRefused => Self::Refused,
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => {
@@ -154,13 +144,14 @@ impl Cause {
             ErrorKind::AddrNotAvailable
             | ErrorKind::AddrInUse
             | ErrorKind::WouldBlock
-            | ErrorKind::OutOfMemory => ours(),
-            _ if error.raw_os_error() == Some(nix::errno::Errno::ENOBUFS as i32) => ours(),
+            | ErrorKind::OutOfMemory => local(),
+            _ if error.raw_os_error() == Some(nix::errno::Errno::ENOBUFS as i32) => local(),
             _ => Self::Unreachable(Errno::of(error)),
         }
     }
 
-    /// The cause of an error when sending a datagram. If the interface drops it, clients do not reach the server either.
+    /// The cause of an error when sending a datagram. If the interface drops it, clients do not reach the server
+    /// either.
     pub fn of_datagram(error: &std::io::Error) -> Self {
         match error.raw_os_error() {
             Some(nix::libc::ENOBUFS) => Self::Unreachable(Errno::of(error)),
@@ -168,14 +159,14 @@ impl Cause {
         }
     }
 
-    /// An unexpected answer.
+    /// An unexpected response.
     pub fn answer(failure: &impl fmt::Display) -> Self {
         Self::Answer(failure.to_string().into())
     }
 
     /// A local problem.
-    pub fn ours(reason: &impl fmt::Display, lasting: bool) -> Self {
-        Self::Ours { reason: reason.to_string().into(), lasting }
+    pub fn ours(reason: &impl fmt::Display, permanent: bool) -> Self {
+        Self::Ours { reason: reason.to_string().into(), permanent }
     }
 
     /// Whether the problem is local and says nothing about the server.
@@ -183,7 +174,7 @@ impl Cause {
         matches!(self, Self::Socket { .. } | Self::Ours { .. })
     }
 
-    /// Whether a local problem lasts until somebody fixes the configuration or restores a file, unlike a shortage
+    /// Whether a local problem lasts until the configuration is fixed or a file is restored, unlike a shortage
     /// of descriptors, ports or memory.
     pub fn is_lasting(&self) -> bool {
         use nix::libc::{EADDRINUSE, EMFILE, ENFILE, ENOBUFS, ENOMEM};
@@ -192,7 +183,7 @@ impl Cause {
                 *step != Socket::Connect
                     && ![EMFILE, ENFILE, ENOMEM, ENOBUFS, EADDRINUSE].contains(error)
             }
-            Self::Ours { lasting, .. } => *lasting,
+            Self::Ours { permanent, .. } => *permanent,
             _ => false,
         }
     }
@@ -201,9 +192,8 @@ impl Cause {
 /// A step of creating a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Socket {
-    /// The socket itself.
     #[error("create a socket")]
-    Make,
+    Create,
     /// `bindto`, `bind_port`.
     #[error("bind to the local address")]
     Bind,
@@ -245,7 +235,7 @@ impl fmt::Display for After {
     }
 }
 
-/// A time-out in seconds, as configured: `5 s`, `0.25 s`.
+/// A timeout in seconds, as configured: `5 s`, `0.25 s`.
 pub(crate) struct Seconds(pub(crate) Duration);
 
 impl fmt::Display for Seconds {
@@ -268,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_say_what_came_from_whom() {
+    fn failures_name_cause_and_server() {
         assert_eq!(text(Cause::Refused), "connection refused by 198.51.100.11:80 after 41 ms");
         assert_eq!(text(Cause::Reset), "connection reset by 198.51.100.11:80 after 41 ms");
         let within = Duration::from_millis(2_500);
@@ -287,19 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn who_is_on_this_machine_is_not_named() {
+    fn local_failures_have_no_address() {
         let local = |took| Failure::local(Cause::answer(&"value 3, expected 0"), took).to_string();
         assert_eq!(local(Duration::from_millis(7)), "value 3, expected 0 after 7 ms");
         assert_eq!(local(Duration::ZERO), "value 3, expected 0");
     }
 
     #[test]
-    fn what_is_our_own_fault_is_no_failure_of_the_server() {
-        for ours in [99, 98, 11, 12, 105] {
-            assert!(errno(ours).is_ours(), "{ours}");
+    fn local_errors_are_not_server_failures() {
+        for local in [99, 98, 11, 12, 105] {
+            assert!(errno(local).is_ours(), "{local}");
         }
-        for theirs in [111, 104, 113, 101, 110] {
-            assert!(!errno(theirs).is_ours(), "{theirs}");
+        for remote in [111, 104, 113, 101, 110] {
+            assert!(!errno(remote).is_ours(), "{remote}");
         }
         assert_eq!(
             text(errno(99)),

@@ -22,13 +22,13 @@ const GROUP_RANGE: &str = "net/ipv4/ping_group_range";
 /// Type, code, checksum, identifier, sequence number.
 const HEADER: usize = 8;
 
-/// What follows the header.
+/// The length of the payload in bytes.
 const PAYLOAD: usize = 128;
 
 /// How this process may send echo requests. Dropping it restores an extended range.
 #[derive(Debug, Default)]
 pub struct Access {
-    way: RefCell<PingSocket>,
+    mode: RefCell<PingSocket>,
 }
 
 #[derive(Debug, Default)]
@@ -46,24 +46,26 @@ impl Access {
     /// A socket for echo requests, and whether it is raw.
     fn socket(&self, target: &Target) -> Result<(socket2::Socket, bool), Cause> {
         let protocol = protocol(target.to);
-        let mut way = self.way.borrow_mut();
-        if !matches!(*way, PingSocket::Raw) {
-            match connect::make(&for_echo(target), Type::DGRAM, protocol) {
-                Err(Cause::Socket { step: Socket::Make, error }) if forbidden(error) => {}
+        let mut mode = self.mode.borrow_mut();
+        if !matches!(*mode, PingSocket::Raw) {
+            match connect::datagram_socket(&for_echo(target), Type::DGRAM, protocol) {
+                Err(Cause::Socket { step: Socket::Create, error }) if forbidden(error) => {}
                 other => return other.map(|socket| (socket, false)),
             }
-            if let PingSocket::Datagram = *way
+            if let PingSocket::Datagram = *mode
                 && let Ok((before, after)) = widen()
             {
-                *way = PingSocket::Widened { before, after };
-                if let Ok(socket) = connect::make(&for_echo(target), Type::DGRAM, protocol) {
+                *mode = PingSocket::Widened { before, after };
+                if let Ok(socket) =
+                    connect::datagram_socket(&for_echo(target), Type::DGRAM, protocol)
+                {
                     return Ok((socket, false));
                 }
             }
         }
-        let socket = connect::make(&for_echo(target), Type::RAW, protocol)?;
-        if !matches!(*way, PingSocket::Widened { .. }) {
-            *way = PingSocket::Raw;
+        let socket = connect::datagram_socket(&for_echo(target), Type::RAW, protocol)?;
+        if !matches!(*mode, PingSocket::Widened { .. }) {
+            *mode = PingSocket::Raw;
         }
         Ok((socket, true))
     }
@@ -71,7 +73,7 @@ impl Access {
 
 impl Drop for Access {
     fn drop(&mut self) {
-        if let PingSocket::Widened { before, after } = &*self.way.borrow()
+        if let PingSocket::Widened { before, after } = &*self.mode.borrow()
             && sys::sysctl::read(GROUP_RANGE).is_ok_and(|now| now == *after)
         {
             // The process that extended the range can usually restore it; otherwise it stays.
@@ -85,13 +87,13 @@ impl Drop for Access {
 /// # Errors
 /// The error reply, a timeout, or a local socket error.
 pub async fn run(target: &Target, access: &Access) -> Result<Success, Failure> {
-    let began = Instant::now();
-    let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
+    let started = Instant::now();
+    let fail = |cause: Cause| Failure::new(cause, target.to, started.elapsed());
     let (socket, raw) = access.socket(target).map_err(fail)?;
     socket.connect(&for_echo(target).to.into()).map_err(|error| fail(Cause::of(&error)))?;
     // Send and receive work the same on every datagram socket.
     let socket = UdpSocket::from_std(socket.into())
-        .map_err(|error| fail(Cause::Socket { step: Socket::Make, error: Errno::of(&error) }))?;
+        .map_err(|error| fail(Cause::Socket { step: Socket::Create, error: Errno::of(&error) }))?;
     let echo = Echo::new(target.to, raw);
     socket.send(&echo.request()).await.map_err(|error| fail(Cause::of_datagram(&error)))?;
     // The timeout starts after sending, as in `udp::run`.
@@ -100,12 +102,12 @@ pub async fn run(target: &Target, access: &Access) -> Result<Success, Failure> {
     let mut buffer = [0; 60 + HEADER + PAYLOAD];
     loop {
         match deadline.wait(socket.recv(&mut buffer)).await {
-            Some(Ok(length)) if echo.is_answered_by(&buffer[..length]) => {
-                return Ok(Success::new("echo", began.elapsed()));
+            Some(Ok(length)) if echo.is_reply(&buffer[..length]) => {
+                return Ok(Success::new("echo", started.elapsed()));
             }
             // A reply for another process, on a raw socket.
             Some(Ok(_)) => {}
-            Some(Err(error)) if is_advice(&error) => {}
+            Some(Err(error)) if is_advisory(&error) => {}
             Some(Err(error)) => return Err(fail(Cause::of(&error))),
             None => return Err(fail(Cause::NoAnswer { within: target.timeout })),
         }
@@ -149,7 +151,7 @@ impl Echo {
         bytes
     }
 
-    fn is_answered_by(&self, bytes: &[u8]) -> bool {
+    fn is_reply(&self, bytes: &[u8]) -> bool {
         let message = if self.raw && !self.v6 {
             let header = bytes.first().map_or(0, |first| usize::from(first & 0xf) * 4);
             bytes.get(header..).unwrap_or_default()
@@ -169,8 +171,8 @@ fn protocol(to: SocketAddr) -> Protocol {
     if to.is_ipv6() { Protocol::ICMPV6 } else { Protocol::ICMPV4 }
 }
 
-/// Echo requests have no ports; the socket would use the port as identifier. Our address is the kernel's choice,
-/// as in Keepalived: files have worked with one that is not here, or that servers have themselves (DR).
+/// Echo requests have no ports; the socket would use the port as identifier. The kernel selects the source address, as
+/// in Keepalived: working configurations name one that is not local, or that the servers also have (DR).
 fn for_echo(target: &Target) -> Target {
     let mut target = target.clone();
     target.to.set_port(0);
@@ -179,9 +181,9 @@ fn for_echo(target: &Target) -> Target {
     target
 }
 
-/// Whether a router has sent a redirect or a source quench, which a datagram socket reports as an error. The reply
-/// may still come.
-fn is_advice(error: &io::Error) -> bool {
+/// Whether a router has sent a redirect or a source quench, which a datagram socket reports as an error. The reply may
+/// still arrive.
+fn is_advisory(error: &io::Error) -> bool {
     error.raw_os_error() == Some(nix::errno::Errno::EREMOTEIO as i32)
 }
 
@@ -212,8 +214,8 @@ fn widen() -> io::Result<(String, String)> {
 mod tests {
     use super::*;
 
-    /// What comes back for a request: another type, and on a raw IPv4 socket a header before it.
-    fn answer(echo: &Echo, header: &[u8]) -> Vec<u8> {
+    /// The reply to a request. On a raw IPv4 socket, `header` precedes it.
+    fn reply_to(echo: &Echo, header: &[u8]) -> Vec<u8> {
         let mut bytes = header.to_vec();
         bytes.extend(echo.request());
         bytes[header.len()] = if echo.v6 { 129 } else { 0 };
@@ -221,45 +223,45 @@ mod tests {
     }
 
     #[test]
-    fn requests_have_a_right_checksum() {
+    fn requests_have_a_valid_checksum() {
         let request = Echo::new("198.51.100.1:0".parse().unwrap(), true).request();
         assert_eq!(request.len(), 136);
         assert_eq!(wire::checksum::of(&request), 0);
     }
 
     #[test]
-    fn answers_are_known() {
+    fn only_matching_replies_are_recognised() {
         for (to, raw) in
             [("198.51.100.1:0", false), ("[2001:db8::1]:0", false), ("[2001:db8::1]:0", true)]
         {
             let echo = Echo::new(to.parse().unwrap(), raw);
-            let bytes = answer(&echo, &[]);
-            assert!(echo.is_answered_by(&bytes), "{to} {raw}");
-            assert!(!echo.is_answered_by(&echo.request()), "a request is no answer");
+            let bytes = reply_to(&echo, &[]);
+            assert!(echo.is_reply(&bytes), "{to} {raw}");
+            assert!(!echo.is_reply(&echo.request()), "a request is not a reply");
             for at in (0..bytes.len()).filter(|at| !(2..4).contains(at)) {
                 let mut other = bytes.clone();
                 other[at] ^= 1;
                 // The kernel writes its own identifier into datagrams.
-                let ours = !raw && (4..6).contains(&at);
-                assert_eq!(echo.is_answered_by(&other), ours, "byte {at} of {to} {raw}");
+                let is_ignored = !raw && (4..6).contains(&at);
+                assert_eq!(echo.is_reply(&other), is_ignored, "byte {at} of {to} {raw}");
             }
             for short in 0..bytes.len() {
-                assert!(!echo.is_answered_by(&bytes[..short]));
+                assert!(!echo.is_reply(&bytes[..short]));
             }
         }
     }
 
     #[test]
-    fn a_raw_socket_gets_the_header_too() {
+    fn ip_header_is_skipped_on_raw_socket() {
         let echo = Echo::new("198.51.100.1:0".parse().unwrap(), true);
         for options in [0, 4, 40] {
             let mut header = vec![0; 20 + options];
             header[0] = 0x40 | ((20 + options) / 4) as u8;
-            assert!(echo.is_answered_by(&answer(&echo, &header)), "{options}");
+            assert!(echo.is_reply(&reply_to(&echo, &header)), "{options}");
         }
         let other = Echo::new("198.51.100.1:0".parse().unwrap(), true);
         let mut header = vec![0; 20];
         header[0] = 0x45;
-        assert!(!echo.is_answered_by(&answer(&other, &header)));
+        assert!(!echo.is_reply(&reply_to(&other, &header)));
     }
 }

@@ -14,7 +14,7 @@ pub use regexes::{Expression, Pattern, SEARCHED, TooManySteps, Unusable, objecti
 /// Maximum number of concurrent searches per expression.
 const THREADS: usize = 2;
 /// Unused expressions are dropped after this time.
-const KEEP: Duration = Duration::from_secs(3600);
+const MAX_IDLE: Duration = Duration::from_secs(3600);
 
 /// A shared expression and its running searches.
 #[derive(Debug)]
@@ -41,30 +41,30 @@ impl Shared {
     /// The expression is invalid, or the search takes too long, or too many are running.
     pub async fn search(
         &self,
-        answer: Vec<u8>,
+        response: Vec<u8>,
         head: usize,
         limit: Duration,
     ) -> Result<Option<usize>, SearchFailure> {
         let expression =
             self.expression.as_ref().map_err(|e| SearchFailure::Unusable(e.clone()))?;
-        if !expression.needs_thread(&answer) {
-            return expression.find_in_answer(&answer, head).map_err(SearchFailure::from);
+        if !expression.needs_thread(&response) {
+            return expression.find_in_answer(&response, head).map_err(SearchFailure::from);
         }
-        let turn = timeout(limit, Arc::clone(&self.threads).acquire_owned()).await;
-        let Ok(Ok(turn)) = turn else { return Err(SearchFailure::Busy) };
+        let permit = timeout(limit, Arc::clone(&self.threads).acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else { return Err(SearchFailure::Busy) };
         let expression = Arc::clone(expression);
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         // Not tokio's pool: the runtime's shutdown would wait for the search.
         let thread = std::thread::Builder::new().name("expression".to_owned()).spawn(move || {
-            let found = expression.find_in_answer(&answer, head);
-            drop(turn);
-            // The caller may have gone.
-            let _ = tell.send(found);
+            let found = expression.find_in_answer(&response, head);
+            drop(permit);
+            // The caller may have timed out.
+            let _ = sender.send(found);
         });
         if thread.is_err() {
             return Err(SearchFailure::Busy);
         }
-        match timeout(limit, told).await {
+        match timeout(limit, receiver).await {
             Ok(Ok(found)) => found.map_err(SearchFailure::from),
             Err(_) | Ok(Err(_)) => Err(SearchFailure::TooSlow),
         }
@@ -96,7 +96,7 @@ impl From<TooManySteps> for SearchFailure {
 pub struct Expressions(RefCell<HashMap<Pattern, Rc<Shared>>>);
 
 impl Expressions {
-    /// The expression, compiled when it is first asked for.
+    /// The expression, compiled on first use.
     pub fn get(&self, pattern: &Pattern) -> Rc<Shared> {
         let now = Instant::now();
         let mut known = self.0.borrow_mut();
@@ -104,7 +104,7 @@ impl Expressions {
             shared.used.set(now);
             return Rc::clone(shared);
         }
-        known.retain(|_, shared| now.duration_since(shared.used.get()) < KEEP);
+        known.retain(|_, shared| now.duration_since(shared.used.get()) < MAX_IDLE);
         let shared = Rc::new(Shared::new(pattern));
         known.insert(pattern.clone(), Rc::clone(&shared));
         shared

@@ -25,37 +25,16 @@ pub struct Smtp {
     pub targets: Vec<Target>,
 }
 
-/// The answer is not the expected one.
+/// How a reply differs from the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SmtpFailure {
-    /// Another reply code.
-    #[error("SMTP {came} {to}, expected {wanted}")]
-    Said {
-        /// The code.
-        came: u16,
-        /// To what.
-        to: Step,
-        /// The expected code.
-        wanted: u16,
-    },
-    /// The connection was closed.
-    #[error("connection closed instead of {wanted} {to}")]
-    Closed {
-        /// To what.
-        to: Step,
-        /// The expected code.
-        wanted: u16,
-    },
+    #[error("SMTP {received} {to}, expected {expected}")]
+    UnexpectedCode { received: u16, to: Step, expected: u16 },
+    #[error("connection closed instead of {expected} {to}")]
+    Closed { to: Step, expected: u16 },
     /// The reply is not SMTP.
-    #[error("{came} {to}, expected {wanted}")]
-    Malformed {
-        /// What came.
-        came: Malformed,
-        /// To what.
-        to: Step,
-        /// The expected code.
-        wanted: u16,
-    },
+    #[error("{received} {to}, expected {expected}")]
+    Malformed { received: Malformed, to: Step, expected: u16 },
 }
 
 impl From<SmtpFailure> for Cause {
@@ -69,13 +48,11 @@ impl From<SmtpFailure> for Cause {
 pub enum Step {
     /// The connection.
     Greeting,
-    /// HELO
     Helo,
 }
 
 impl Step {
-    /// The expected code.
-    const fn wanted(self) -> u16 {
+    const fn expected(self) -> u16 {
         match self {
             Self::Greeting => 220,
             Self::Helo => 250,
@@ -93,33 +70,30 @@ impl fmt::Display for Step {
 }
 
 /// Greets the server, or each of them, one after another.
-///
-/// # Errors
-/// The difference between expected and actual reply.
 pub async fn run(check: &Smtp) -> Result<Success, Failure> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut last = None;
     for target in &check.targets {
-        let began = Instant::now();
+        let started = Instant::now();
         let stream = connect_tcp(target).await?;
         match greet(stream, target, &check.helo).await {
             Ok(reply) => last = Some(reply),
-            Err(cause) => return Err(Failure::new(cause, target.to, began.elapsed())),
+            Err(cause) => return Err(Failure::new(cause, target.to, started.elapsed())),
         }
     }
     // The last server's reply to HELO.
     let helo = last.unwrap_or_default();
-    Ok(Success::new(format!("SMTP {helo}"), began.elapsed()))
+    Ok(Success::new(format!("SMTP {helo}"), started.elapsed()))
 }
 
 async fn greet(stream: TcpStream, target: &Target, helo: &str) -> Result<u16, Cause> {
     let mut session = Session { stream, target, reader: ReplyReader::new() };
     session.expect(Step::Greeting).await?;
-    session.say(&format!("HELO {helo}\r\n")).await?;
+    session.send(&format!("HELO {helo}\r\n")).await?;
     let reply = session.expect(Step::Helo).await?;
     // The check has succeeded. Wait for the reply to QUIT, so that the server does not log a lost
     // connection; its content does not matter.
-    if session.say("QUIT\r\n").await.is_ok() {
+    if session.send("QUIT\r\n").await.is_ok() {
         let _ = session.reply().await;
     }
     Ok(reply)
@@ -132,8 +106,8 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn say(&mut self, line: &str) -> Result<(), Cause> {
-        // What came after the last reply does not answer this line. Keepalived drops it too.
+    async fn send(&mut self, line: &str) -> Result<(), Cause> {
+        // Discard data received after the last reply, as Keepalived does.
         self.reader = ReplyReader::new();
         let within = self.target.timeout;
         match deadline::within(within, self.stream.write_all(line.as_bytes())).await {
@@ -143,13 +117,19 @@ impl Session<'_> {
     }
 
     async fn expect(&mut self, to: Step) -> Result<u16, Cause> {
-        let wanted = to.wanted();
-        let came = match self.reply().await? {
-            None => return Err(SmtpFailure::Closed { to, wanted }.into()),
-            Some(Err(came)) => return Err(SmtpFailure::Malformed { came, to, wanted }.into()),
-            Some(Ok(came)) => came,
+        let expected = to.expected();
+        let received = match self.reply().await? {
+            None => return Err(SmtpFailure::Closed { to, expected }.into()),
+            Some(Err(received)) => {
+                return Err(SmtpFailure::Malformed { received, to, expected }.into());
+            }
+            Some(Ok(received)) => received,
         };
-        if came == wanted { Ok(came) } else { Err(SmtpFailure::Said { came, to, wanted }.into()) }
+        if received == expected {
+            Ok(received)
+        } else {
+            Err(SmtpFailure::UnexpectedCode { received, to, expected }.into())
+        }
     }
 
     /// Reads a whole reply within the timeout; `None` if the connection is closed first.

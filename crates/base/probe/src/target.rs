@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A probe's target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// The service. In a configuration an unspecified address and port 0 stand for those of the
     /// server that is checked: see [`Self::complete`].
     pub to: SocketAddr,
-    /// Our address.
+    /// The source address.
     pub bind_address: Option<IpAddr>,
-    /// Our port.
+    /// The source port.
     pub bind_port: Option<u16>,
     /// The interface (SO_BINDTODEVICE).
     pub interface: Option<Box<str>>,
     /// The firewall mark (SO_MARK).
     pub mark: Option<u32>,
-    /// For connecting, and for each answer.
+    /// For connecting, and for each response.
     pub timeout: Duration,
 }
 
@@ -37,14 +36,13 @@ impl Target {
         }
     }
 
-    /// The server that is checked, on this port, or on its own if this is 0.
+    /// A target for the checked server on this port; 0 selects the server's own port.
     pub fn of_server(port: u16) -> Self {
         Self::new((Ipv4Addr::UNSPECIFIED, port).into())
     }
 
-    /// Fills in the address and port of the checked server where the configuration has none. An
-    /// address of ours of the other family is left out, as in Keepalived: nothing could be sent. So is a
-    /// port of ours without an address.
+    /// Fills in the address and port of the checked server where the configuration has none. As in Keepalived, a source
+    /// address of the other family is ignored, and so is a source port without an address.
     pub fn complete(&mut self, server: SocketAddr) {
         if self.to.ip().is_unspecified() {
             self.to.set_ip(server.ip());
@@ -52,7 +50,7 @@ impl Target {
         if self.to.port() == 0 {
             self.to.set_port(server.port());
         }
-        self.bind_address = self.bind_address.filter(|ours| ours.is_ipv4() == self.to.is_ipv4());
+        self.bind_address = self.bind_address.filter(|local| local.is_ipv4() == self.to.is_ipv4());
         self.bind_port = self.bind_address.and(self.bind_port);
     }
 }

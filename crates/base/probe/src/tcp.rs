@@ -20,7 +20,7 @@ use crate::target::Target;
 /// Connection attempts that are still in progress.
 #[derive(Debug, Default)]
 pub struct PendingConnects {
-    /// Created for the first one.
+    /// Created on first use.
     sockets: Option<Rc<WritableSet>>,
 }
 
@@ -35,15 +35,15 @@ impl PendingConnects {
     /// # Errors
     /// A local resource is exhausted.
     pub fn add(&mut self, connection: &mut Connection, token: u64) -> Result<(), Cause> {
-        let ours = |error: io::Error| {
-            let (step, error) = (outcome::Socket::Make, Errno::of(&error));
+        let local_error = |error: io::Error| {
+            let (step, error) = (outcome::Socket::Create, Errno::of(&error));
             Cause::Socket { step, error }
         };
         let sockets = match &self.sockets {
             Some(sockets) => sockets,
-            None => self.sockets.insert(Rc::new(WritableSet::new().map_err(ours)?)),
+            None => self.sockets.insert(Rc::new(WritableSet::new().map_err(local_error)?)),
         };
-        sockets.add(&connection.socket, token).map_err(ours)?;
+        sockets.add(&connection.socket, token).map_err(local_error)?;
         connection.sockets = Some(sockets.clone());
         Ok(())
     }
@@ -55,23 +55,23 @@ pub struct Connection {
     socket: Socket,
     /// The epoll set that the socket is in.
     sockets: Option<Rc<WritableSet>>,
-    began: Instant,
+    started: Instant,
     deadline: Deadline,
 }
 
 impl Connection {
-    /// Begins to connect.
+    /// Starts to connect.
     ///
     /// # Errors
     /// An immediate network error, or a local socket error.
     pub fn begin(target: &Target) -> Result<Self, Failure> {
-        let began = Instant::now();
+        let started = Instant::now();
         match connect::begin_tcp(target, AfterConnect::Close, |_| Ok(())) {
             Ok(socket) => {
-                let deadline = Deadline::since(began, target.timeout);
-                Ok(Self { socket, sockets: None, began, deadline })
+                let deadline = Deadline::since(started, target.timeout);
+                Ok(Self { socket, sockets: None, started, deadline })
             }
-            Err(cause) => Err(Failure::new(cause, target.to, began.elapsed())),
+            Err(cause) => Err(Failure::new(cause, target.to, started.elapsed())),
         }
     }
 
@@ -91,12 +91,9 @@ impl Connection {
     }
 
     /// Takes the result and closes the socket.
-    ///
-    /// # Errors
-    /// Why the connection failed.
     pub fn end(mut self, target: &Target, failed: bool, now: Instant) -> Result<Success, Failure> {
         self.sockets = None;
-        let took = now.saturating_duration_since(self.began);
+        let took = now.saturating_duration_since(self.started);
         let error = if failed { self.socket.take_error().unwrap_or_else(Some) } else { None };
         match error {
             None => Ok(Success::new("connected", took)),
@@ -109,12 +106,12 @@ impl Connection {
     /// Fails with a timeout.
     pub fn give_up(self, target: &Target, now: Instant) -> Failure {
         let cause = Cause::NoAnswer { within: target.timeout };
-        Failure::new(cause, target.to, now.saturating_duration_since(self.began))
+        Failure::new(cause, target.to, now.saturating_duration_since(self.started))
     }
 
     /// Fails with another cause.
     pub fn fail(self, target: &Target, cause: Cause) -> Failure {
-        Failure::new(cause, target.to, self.began.elapsed())
+        Failure::new(cause, target.to, self.started.elapsed())
     }
 }
 

@@ -1,6 +1,6 @@
 //! TLS handshakes over any stream, with their failures classified as a [`Cause`].
 //!
-//! Servers limited to TLS 1.1, RSA key exchange or CBC are recognised, but cannot be checked: see [`explain`].
+//! Servers limited to TLS 1.1, RSA key exchange or CBC are recognised, but cannot be checked: see [`diagnose`].
 
 use std::io;
 use std::net::IpAddr;
@@ -29,15 +29,15 @@ pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     within: Duration,
 ) -> Result<TlsStream<S>, Cause> {
-    let known = match name.map(|name| (name, ServerName::try_from(name.to_owned()))) {
-        Some((_, Ok(known))) => known,
+    let server_name = match name.map(|name| (name, ServerName::try_from(name.to_owned()))) {
+        Some((_, Ok(server_name))) => server_name,
         Some((name, Err(_))) if settings.verify => {
             return Err(TlsFailure::Name(name.to_owned()).into());
         }
         _ => ServerName::from(address),
     };
     let config = clients.config(settings)?;
-    let handshake = TlsConnector::from(config).connect(known, stream);
+    let handshake = TlsConnector::from(config).connect(server_name, stream);
     match deadline::within(within, handshake).await {
         Some(Ok(stream)) => Ok(stream),
         Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -64,7 +64,7 @@ impl From<TlsFailure> for Cause {
             | TlsFailure::Unusable { .. }
             | TlsFailure::Content { .. }
             | TlsFailure::Key { .. }
-            | TlsFailure::NoAuthorities => Self::ours(&failure, true),
+            | TlsFailure::NoSystemCas => Self::ours(&failure, true),
         }
     }
 }
@@ -72,7 +72,7 @@ impl From<TlsFailure> for Cause {
 /// Converts an I/O error, from TLS or not, to a cause.
 pub fn cause(error: &io::Error) -> Cause {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        // We offer its schemes for the sake of TLS 1.3; rustls takes them only there.
+        // We offer the RSA-PSS key schemes for TLS 1.3; rustls rejects them in TLS 1.2.
         Some(rustls::Error::PeerMisbehaved(rustls::PeerMisbehaved::SignedKxWithWrongAlgorithm)) => {
             TlsFailure::Outdated("TLS 1.2 with an RSA-PSS key".to_owned()).into()
         }
@@ -81,9 +81,8 @@ pub fn cause(error: &io::Error) -> Cause {
     }
 }
 
-/// Why a handshake with `target` failed: `cause`, unless the server speaks only what we do not. Then
-/// this is our problem, not the server's.
-pub async fn explain(
+/// Refines the `cause` of a failed handshake. If the server supports only what rustls does not, the failure is local.
+pub async fn diagnose(
     cause: Cause,
     target: &Target,
     settings: &Settings,
@@ -93,19 +92,21 @@ pub async fn explain(
         return cause;
     }
     let name = name.filter(|name| settings.sni && name.parse::<IpAddr>().is_err());
-    let choice = async { outdated::choice(connect_tcp(target).await.ok()?, name).await };
+    let choice =
+        async { outdated::unsupported_selection(connect_tcp(target).await.ok()?, name).await };
     let Some(choice) = deadline::within(target.timeout, choice).await.flatten() else {
         return cause;
     };
-    let takes_ours =
-        async { Some(outdated::takes_ours(connect_tcp(target).await.ok()?, name).await) };
-    match deadline::within(target.timeout, takes_ours).await.flatten() {
+    let accepts_rustls_suites = async {
+        Some(outdated::accepts_rustls_suites(connect_tcp(target).await.ok()?, name).await)
+    };
+    match deadline::within(target.timeout, accepts_rustls_suites).await.flatten() {
         Some(true) => cause,
         Some(false) | None => TlsFailure::Outdated(choice).into(),
     }
 }
 
-/// Waits for the server's next record: whether it asks for another handshake. rustls refuses that, and does not tell.
+/// Waits for the server's next record, and returns whether it requests a renegotiation. rustls refuses one silently.
 pub(crate) async fn renegotiates(stream: &TlsStream<TcpStream>) -> io::Result<bool> {
     let (tcp, session) = stream.get_ref();
     if session.protocol_version() != Some(ProtocolVersion::TLSv1_2) || !session.wants_read() {
@@ -116,12 +117,13 @@ pub(crate) async fn renegotiates(stream: &TlsStream<TcpStream>) -> io::Result<bo
     Ok(ContentType::from(kind[0]) == ContentType::Handshake)
 }
 
-/// Waits until something follows that record. It stays unread: the refusal of rustls would make OpenSSL give up.
-pub(crate) async fn goes_on(stream: &TlsStream<TcpStream>) {
-    let mut came = [0; 256];
-    // The last two bytes of a record's header say how many follow.
-    let record = |came: &[u8]| 5 + usize::from(u16::from_be_bytes([came[3], came[4]]));
-    while stream.get_ref().0.peek(&mut came).await.is_ok_and(|count| count <= record(&came)) {
+/// Waits until data follows the renegotiation request. The request stays unread: rustls's refusal makes OpenSSL abort.
+pub(crate) async fn wait_for_following_record(stream: &TlsStream<TcpStream>) {
+    let mut received = [0; 256];
+    // The last two bytes of a record's header are its length.
+    let record = |received: &[u8]| 5 + usize::from(u16::from_be_bytes([received[3], received[4]]));
+    while stream.get_ref().0.peek(&mut received).await.is_ok_and(|count| count <= record(&received))
+    {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -12,7 +12,7 @@ use crate::target::Target;
 
 /// The default payload, the same as Keepalived's: servers and firewalls may be configured to
 /// recognise it.
-const FILLER: &[u8; 32] = b"keepalived check - keepalived ch";
+const DEFAULT_PAYLOAD: &[u8; 32] = b"keepalived check - keepalived ch";
 
 /// The payload and the expected reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,18 +21,15 @@ pub struct Udp {
     pub payload: Option<Vec<u8>>,
     /// `None`: any reply or none succeeds.
     pub reply: Option<Reply>,
-    /// Where.
     pub target: Target,
 }
 
-/// The expected reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// Bytes with a mask of the bits to compare. Empty: any reply succeeds.
     pub pattern: Vec<(u8, u8)>,
     /// Minimum length in bytes.
     pub min_length: u16,
-    /// The greatest.
     pub max_length: u16,
 }
 
@@ -44,28 +41,19 @@ pub enum Mismatch {
     Length {
         /// The actual length, or the read part of a reply that is too long.
         length: usize,
-        /// The minimum.
         min: u16,
-        /// The greatest.
         max: u16,
     },
     /// Shorter than the pattern.
     #[error("reply of {length} bytes, expected {pattern} matching bytes")]
-    Short {
-        /// Its length.
-        length: usize,
-        /// The pattern's length.
-        pattern: usize,
-    },
+    Short { length: usize, pattern: usize },
     /// A byte differs.
-    #[error("reply with {came:02X} at byte {at}, expected {}", Masked(*.wanted, *.mask))]
+    #[error("reply with {received:02X} at byte {at}, expected {}", Masked(*.expected, *.mask))]
     Byte {
         /// Its offset, from 0.
         at: usize,
-        /// What came.
-        came: u8,
-        /// The expected byte.
-        wanted: u8,
+        received: u8,
+        expected: u8,
         /// The compared bits.
         mask: u8,
     },
@@ -94,15 +82,12 @@ impl fmt::Display for Masked {
 }
 
 /// Sends the payload and waits for a reply.
-///
-/// # Errors
-/// The difference between expected and actual reply.
 pub async fn run(check: &Udp) -> Result<Success, Failure> {
     let target = &check.target;
-    let began = Instant::now();
-    let fail = |cause: Cause| Err(Failure::new(cause, target.to, began.elapsed()));
+    let started = Instant::now();
+    let fail = |cause: Cause| Err(Failure::new(cause, target.to, started.elapsed()));
     let socket = connect_udp(target)?;
-    let payload = check.payload.as_deref().unwrap_or(FILLER);
+    let payload = check.payload.as_deref().unwrap_or(DEFAULT_PAYLOAD);
     if let Err(error) = socket.send(payload).await {
         return fail(Cause::of_datagram(&error));
     }
@@ -114,36 +99,35 @@ pub async fn run(check: &Udp) -> Result<Success, Failure> {
     match within(target.timeout, socket.recv(&mut buffer)).await {
         Some(Ok(length)) => match &check.reply {
             // Any reply succeeds; a long one was read only in part.
-            Some(wanted) if wanted.pattern.is_empty() => Ok(Success::new("reply", began.elapsed())),
-            Some(wanted) => match matches(wanted, &buffer[..length]) {
-                Ok(()) => Ok(Success::new(format!("reply of {length} bytes"), began.elapsed())),
+            Some(expected) if expected.pattern.is_empty() => {
+                Ok(Success::new("reply", started.elapsed()))
+            }
+            Some(expected) => match matches(expected, &buffer[..length]) {
+                Ok(()) => Ok(Success::new(format!("reply of {length} bytes"), started.elapsed())),
                 Err(mismatch) => fail(mismatch.into()),
             },
-            None => Ok(Success::new("reply", began.elapsed())),
+            None => Ok(Success::new("reply", started.elapsed())),
         },
         Some(Err(error)) => fail(Cause::of(&error)),
-        None if check.reply.is_none() => Ok(Success::new("sent, not refused", began.elapsed())),
+        None if check.reply.is_none() => Ok(Success::new("sent, not refused", started.elapsed())),
         None => fail(Cause::NoAnswer { within: target.timeout }),
     }
 }
 
-/// Whether a reply has an accepted length and matches the pattern, as far as both reach. An empty
+/// Whether a reply has an accepted length and matches the pattern, up to the length of the shorter one. An empty
 /// reply matches no pattern.
-///
-/// # Errors
-/// How it differs.
-pub fn matches(wanted: &Reply, reply: &[u8]) -> Result<(), Mismatch> {
+pub fn matches(expected: &Reply, reply: &[u8]) -> Result<(), Mismatch> {
     let length = reply.len();
-    let (min, max) = (wanted.min_length, wanted.max_length);
+    let (min, max) = (expected.min_length, expected.max_length);
     if !(usize::from(min)..=usize::from(max)).contains(&length) {
         return Err(Mismatch::Length { length, min, max });
     }
-    if length == 0 && !wanted.pattern.is_empty() {
-        return Err(Mismatch::Short { length, pattern: wanted.pattern.len() });
+    if length == 0 && !expected.pattern.is_empty() {
+        return Err(Mismatch::Short { length, pattern: expected.pattern.len() });
     }
-    for (at, (&came, &(wanted, mask))) in reply.iter().zip(&wanted.pattern).enumerate() {
-        if (came ^ wanted) & mask != 0 {
-            return Err(Mismatch::Byte { at, came, wanted, mask });
+    for (at, (&received, &(expected, mask))) in reply.iter().zip(&expected.pattern).enumerate() {
+        if (received ^ expected) & mask != 0 {
+            return Err(Mismatch::Byte { at, received, expected, mask });
         }
     }
     Ok(())
@@ -154,13 +138,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mismatches_say_what_came() {
+    fn mismatches_describe_the_reply() {
         assert_eq!(
             Mismatch::Short { length: 2, pattern: 3 }.to_string(),
             "reply of 2 bytes, expected 3 matching bytes"
         );
         assert_eq!(
-            Mismatch::Byte { at: 1, came: 0xab, wanted: 0x40, mask: 0xf0 }.to_string(),
+            Mismatch::Byte { at: 1, received: 0xab, expected: 0x40, mask: 0xf0 }.to_string(),
             "reply with AB at byte 1, expected 4X"
         );
     }

@@ -13,11 +13,11 @@ use crate::error::TlsFailure;
 use crate::settings::Settings;
 
 /// Interval for checking certificate files for changes.
-const FRESH: Duration = Duration::from_secs(60);
-/// How long their file system may take to answer.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The timeout for checking the files.
 const FILE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Unused clients are dropped after this time.
-const KEEP: Duration = Duration::from_secs(3600);
+const MAX_IDLE: Duration = Duration::from_secs(3600);
 
 /// TLS clients by settings, recreated when their files change.
 #[derive(Debug, Default)]
@@ -26,28 +26,31 @@ pub struct Clients(RefCell<HashMap<Settings, Client>>);
 impl Clients {
     /// The configuration for these settings. If a changed file cannot be used, the previous version stays in use.
     pub fn config(&self, settings: &Settings) -> Result<Arc<ClientConfig>, TlsFailure> {
-        self.client(settings, Instant::now())
+        self.config_at(settings, Instant::now())
     }
 
-    /// Has each client read its files again for its next handshake.
+    /// Makes each client reload its files before its next handshake.
     pub fn read_files_again(&self) {
-        self.0.borrow_mut().values_mut().for_each(|client| client.looked = None);
+        self.0.borrow_mut().values_mut().for_each(|client| client.checked_at = None);
     }
 
-    /// Files that cannot be used any more go on to count as they were read last.
-    fn client(&self, settings: &Settings, now: Instant) -> Result<Arc<ClientConfig>, TlsFailure> {
+    fn config_at(
+        &self,
+        settings: &Settings,
+        now: Instant,
+    ) -> Result<Arc<ClientConfig>, TlsFailure> {
         let mut known = self.0.borrow_mut();
         if let Some(client) = known.get_mut(settings) {
-            client.used = now;
-            if client.looked.is_some_and(|at| now.duration_since(at) < FRESH) {
+            client.used_at = now;
+            if client.checked_at.is_some_and(|at| now.duration_since(at) < CHECK_INTERVAL) {
                 return client.config.clone();
             }
-            let may_stay = client.looked.replace(now).is_some() && client.config.is_ok();
-            if client.stamps(settings).is_none_or(|files| may_stay && client.files == files) {
+            let is_reusable = client.checked_at.replace(now).is_some() && client.config.is_ok();
+            if client.stamps(settings).is_none_or(|files| is_reusable && client.files == files) {
                 return client.config.clone();
             }
         }
-        known.retain(|_, client| now.duration_since(client.used) < KEEP);
+        known.retain(|_, client| now.duration_since(client.used_at) < MAX_IDLE);
         let files = stamps(settings);
         let last = known.get(settings).and_then(|client| client.config.clone().ok());
         let config = match (settings.config(), last) {
@@ -59,7 +62,13 @@ impl Clients {
         };
         known.insert(
             settings.clone(),
-            Client { config: config.clone(), files, looked: Some(now), used: now, hanging: None },
+            Client {
+                config: config.clone(),
+                files,
+                checked_at: Some(now),
+                used_at: now,
+                pending_check: None,
+            },
         );
         config
     }
@@ -70,30 +79,29 @@ struct Client {
     config: Result<Arc<ClientConfig>, TlsFailure>,
     files: Vec<Stamp>,
     /// `None`: the files are read again, changed or not.
-    looked: Option<Instant>,
-    used: Instant,
-    /// The last look at the files, if it did not end in time.
-    hanging: Option<Receiver<Vec<Stamp>>>,
+    checked_at: Option<Instant>,
+    used_at: Instant,
+    /// The last check of the files, if it timed out.
+    pending_check: Option<Receiver<Vec<Stamp>>>,
 }
 
 impl Client {
-    /// Looks at the files, on another thread; `None` if they do not answer. A file server that hangs must not stop
-    /// all checks.
+    /// Gets the files' metadata on another thread; `None` on timeout. A hung file server must not block all probes.
     fn stamps(&mut self, settings: &Settings) -> Option<Vec<Stamp>> {
         if settings.files().next().is_none() {
             return Some(Vec::new());
         }
-        if self.hanging.as_ref().is_some_and(|it| it.try_recv() == Err(TryRecvError::Empty)) {
+        if self.pending_check.as_ref().is_some_and(|it| it.try_recv() == Err(TryRecvError::Empty)) {
             return None;
         }
-        let ((tell, told), settings) = (channel(), settings.clone());
+        let ((sender, receiver), settings) = (channel(), settings.clone());
         let thread = std::thread::Builder::new().name("tls-files".to_owned());
-        thread.spawn(move || tell.send(stamps(&settings))).ok()?;
-        let stamps = told.recv_timeout(FILE_TIMEOUT).ok();
+        thread.spawn(move || sender.send(stamps(&settings))).ok()?;
+        let stamps = receiver.recv_timeout(FILE_TIMEOUT).ok();
         if stamps.is_none() {
             log::warn!("TLS: timed out accessing the files; keeping the previously loaded ones");
         }
-        self.hanging = stamps.is_none().then_some(told);
+        self.pending_check = stamps.is_none().then_some(receiver);
         stamps
     }
 }

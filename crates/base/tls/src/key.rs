@@ -1,4 +1,4 @@
-//! Private keys in PEM, also those with a password.
+//! Loads private keys from PEM, with or without a password.
 
 use std::fmt;
 
@@ -15,7 +15,6 @@ use crate::provider::provider;
 pub struct Password(Vec<u8>);
 
 impl Password {
-    /// Wraps the bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into())
     }
@@ -27,28 +26,24 @@ impl fmt::Debug for Password {
     }
 }
 
-/// Why a text gives no key.
+/// Why no key can be loaded from a PEM text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// There is none in it.
     #[error("no private key in PEM format")]
     Missing,
-    /// It needs a password.
     #[error(
         "it is encrypted, and no `password` is set; `openssl pkey -in OLD -out NEW` decrypts it"
     )]
     NoPassword,
-    /// The password does not open it.
     #[error("the password is wrong")]
     WrongPassword,
-    /// It is encrypted in a way that is not known here.
     #[error(
         "it is not encrypted with AES-CBC; `openssl pkey -aes256 -in OLD -out NEW` converts it"
     )]
-    Unknown,
+    UnsupportedEncryption,
 }
 
-/// The first private key of a text in PEM, where it has no password.
+/// The first unencrypted private key of a PEM text.
 #[must_use]
 pub fn plain_key(text: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let key = PrivateKeyDer::from_pem_slice(text).ok()?;
@@ -72,7 +67,7 @@ pub fn certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The first private key of a text in PEM.
+/// The first private key of a PEM text, decrypted if necessary.
 pub(crate) fn read(
     text: &[u8],
     password: Option<&Password>,
@@ -83,6 +78,6 @@ pub(crate) fn read(
     let Password(password) = password.ok_or(KeyError::NoPassword)?;
     x509::decrypt_key(text, password).map_err(|error| match error {
         DecryptError::WrongPassphrase => KeyError::WrongPassword,
-        DecryptError::Unsupported => KeyError::Unknown,
+        DecryptError::Unsupported => KeyError::UnsupportedEncryption,
     })
 }

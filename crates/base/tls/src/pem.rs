@@ -34,6 +34,8 @@ pub(crate) fn read_certificates(file: &Path) -> Result<Vec<u8>, TlsFailure> {
 }
 
 pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFailure> {
-    x509::verify::certificates(&read_certificates(file)?)
-        .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" })
+    x509::verify::certificates(&read_certificates(file)?).map_err(|_| TlsFailure::Content {
+        file: file.to_owned(),
+        expected: "readable certificate",
+    })
 }

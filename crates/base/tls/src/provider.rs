@@ -41,13 +41,13 @@ impl SupportedKxGroup for P521 {
 }
 
 impl ActiveKeyExchange for Exchange {
-    fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, Error> {
+    fn complete(self: Box<Self>, peer_key: &[u8]) -> Result<SharedSecret, Error> {
         let invalid = Error::from(PeerMisbehaved::InvalidKeyShare);
-        if theirs.first() != Some(&UNCOMPRESSED) {
+        if peer_key.first() != Some(&UNCOMPRESSED) {
             return Err(invalid);
         }
-        let theirs = UnparsedPublicKey::new(&ECDH_P521, theirs);
-        agreement::agree_ephemeral(self.private, theirs, invalid, |secret| Ok(secret.into()))
+        let peer_key = UnparsedPublicKey::new(&ECDH_P521, peer_key);
+        agreement::agree_ephemeral(self.private, peer_key, invalid, |secret| Ok(secret.into()))
     }
 
     fn pub_key(&self) -> &[u8] {
@@ -64,13 +64,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_points_on_the_curve_are_taken() {
+    fn only_uncompressed_points_on_the_curve_are_accepted() {
         let point = P521.start().unwrap().pub_key().to_vec();
-        let is_taken = |point: &[u8]| P521.start().unwrap().complete(point).is_ok();
-        assert!(is_taken(&point));
-        let mut beside = point.clone();
-        beside[100] ^= 1;
+        let is_accepted = |point: &[u8]| P521.start().unwrap().complete(point).is_ok();
+        assert!(is_accepted(&point));
+        let mut off_curve = point.clone();
+        off_curve[100] ^= 1;
         let compressed = [&[2], &point[1..67]].concat();
-        assert!(![&beside, &compressed, &point[..100], &[]].into_iter().any(is_taken));
+        assert!(![&off_curve, &compressed, &point[..100], &[]].into_iter().any(is_accepted));
     }
 }

@@ -24,13 +24,12 @@ pub struct Settings {
     pub verify: bool,
     /// Send the server name (SNI).
     pub sni: bool,
-    /// File with certificate authorities, for `verify`; `None`: the system's.
+    /// The CA file for `verify`; `None`: the system's CAs.
     pub ca: Option<PathBuf>,
     /// File with the client certificate.
     pub certificate: Option<PathBuf>,
     /// File with its key; `None`: in the certificate's file.
     pub key: Option<PathBuf>,
-    /// The key's password.
     pub password: Option<Password>,
 }
 
@@ -59,7 +58,7 @@ impl Settings {
         Ok(config)
     }
 
-    /// Why the CA file, or the client's certificate or key, cannot be used, if so.
+    /// Loads the CA file and the client's certificate and key, and returns the error, if any.
     pub fn objection(&self) -> Option<TlsFailure> {
         self.config().err()
     }
@@ -79,7 +78,7 @@ impl Settings {
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .map(|verifier| verifier as _)
-            .map_err(|_| TlsFailure::NoAuthorities)
+            .map_err(|_| TlsFailure::NoSystemCas)
     }
 }
 
@@ -101,7 +100,7 @@ fn load_identity(
     let chain = certificates(certificate)?;
     let key = key::read(&read_file(key_file)?, password)
         .map_err(|error| TlsFailure::Key { file: key_file.to_owned(), error })?;
-    let lacks = |wanted| TlsFailure::Content { file: key_file.to_owned(), wanted };
+    let lacks = |expected| TlsFailure::Content { file: key_file.to_owned(), expected };
     let signer = provider().key_provider.load_private_key(key.clone_key());
     let signer =
         signer.map_err(|_| lacks("usable key (RSA of at least 2048 bits, ECDSA or Ed25519)"))?;

@@ -40,7 +40,7 @@ impl Verifier {
     pub(crate) fn from_ca_file(file: &Path) -> Result<Self, TlsFailure> {
         let verifier =
             ChainVerifier::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
-                TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
+                TlsFailure::Content { file: file.to_owned(), expected: "readable certificate" }
             })?;
         Ok(Self::CaFile(Box::new(verifier.with_partial_chains())))
     }

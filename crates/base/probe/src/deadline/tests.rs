@@ -4,25 +4,25 @@ use super::*;
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-fn late(by: Duration) -> Option<Duration> {
-    let began = Instant::now();
-    let mut deadline = Deadline::since(began, LIMIT);
-    let now = began + LIMIT + by;
+fn extension_after(by: Duration) -> Option<Duration> {
+    let started = Instant::now();
+    let mut deadline = Deadline::since(started, LIMIT);
+    let now = started + LIMIT + by;
     deadline.extend(now).then(|| deadline.until() - now)
 }
 
 #[test]
-fn real_time_lost_time_is_given_back() {
-    assert_eq!(late(Duration::ZERO), None);
+fn real_time_stall_extends_timeout() {
+    assert_eq!(extension_after(Duration::ZERO), None);
     // A busy runtime, a coarse timer.
-    assert_eq!(late(Duration::from_millis(20)), None);
-    assert_eq!(late(Duration::from_millis(300)), Some(Duration::from_millis(300)));
-    // The machine slept: nobody gets an hour.
-    assert_eq!(late(Duration::from_secs(3600)), Some(LIMIT));
+    assert_eq!(extension_after(Duration::from_millis(20)), None);
+    assert_eq!(extension_after(Duration::from_millis(300)), Some(Duration::from_millis(300)));
+    // After a suspend, the extension is at most the original timeout.
+    assert_eq!(extension_after(Duration::from_secs(3600)), Some(LIMIT));
 }
 
 #[test]
-fn real_time_who_is_always_late_gives_up_all_the_same() {
+fn real_time_extensions_are_limited() {
     let mut now = Instant::now();
     let mut deadline = Deadline::since(now, LIMIT);
     let mut rounds = 0;
@@ -37,61 +37,60 @@ fn real_time_who_is_always_late_gives_up_all_the_same() {
 }
 
 #[test]
-fn real_time_what_was_over_before_is_not_late() {
+fn real_time_past_deadline_is_not_extended() {
     let before = Instant::now() - Duration::from_secs(60);
-    let mut deadline = Deadline::new(LIMIT).and_until(before);
+    let mut deadline = Deadline::new(LIMIT).capped_at(before);
     assert!(deadline.until() > before);
     assert!(!deadline.extend(deadline.until()));
     let soon = Instant::now() + Duration::from_secs(1);
-    assert_eq!(Deadline::new(LIMIT).and_until(soon).until(), soon);
+    assert_eq!(Deadline::new(LIMIT).capped_at(soon).until(), soon);
 }
 
 fn run<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(test)
+    runtime.expect("build runtime").block_on(test)
 }
 
 #[test]
-fn real_time_nothing_comes() {
-    let began = Instant::now();
+fn real_time_pending_future_times_out() {
+    let started = Instant::now();
     assert_eq!(run(within(Duration::from_millis(30), std::future::pending::<()>())), None);
-    assert!(began.elapsed() >= Duration::from_millis(30));
+    assert!(started.elapsed() >= Duration::from_millis(30));
 }
 
 #[test]
-fn real_time_what_has_come_counts_however_late_it_is_fetched() {
-    let (tell, told) = tokio::sync::oneshot::channel();
+fn real_time_response_that_arrived_during_stall_is_accepted() {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     let limit = Duration::from_millis(30);
-    let came = run(async {
-        let wait = within(limit, told);
-        let stand_still = async {
+    let received = run(async {
+        let wait = within(limit, receiver);
+        let stall = async {
             std::thread::sleep(limit * 10);
-            tell.send(7).expect("heard");
+            sender.send(7).expect("send to channel");
         };
-        tokio::join!(wait, stand_still).0
+        tokio::join!(wait, stall).0
     });
-    assert_eq!(came, Some(Ok(7)));
+    assert_eq!(received, Some(Ok(7)));
 }
 
-/// Somebody who stood still with us answers only after that.
 #[test]
-fn real_time_who_stood_still_with_us_may_answer_afterwards() {
+fn real_time_peer_that_also_stalled_can_respond_afterwards() {
     let limit = Duration::from_millis(500);
-    let came = run(async {
-        let (ask, asked) = tokio::sync::oneshot::channel();
-        let (tell, told) = tokio::sync::oneshot::channel();
+    let received = run(async {
+        let (request, requested) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
-            asked.blocking_recv().expect("asked");
-            tell.send(7).expect("heard");
+            requested.blocking_recv().expect("receive from channel");
+            sender.send(7).expect("send to channel");
         });
-        let wait = within(limit, told);
-        let stand_still = async {
+        let wait = within(limit, receiver);
+        let stall = async {
             std::thread::sleep(limit * 2);
-            // The wait is over, and noticed to be, before this is even asked.
+            // The timeout expires, and is noticed, before the request is sent.
             tokio::time::sleep(Duration::from_millis(1)).await;
-            ask.send(()).expect("heard");
+            request.send(()).expect("send to channel");
         };
-        tokio::join!(wait, stand_still).0
+        tokio::join!(wait, stall).0
     });
-    assert_eq!(came, Some(Ok(7)));
+    assert_eq!(received, Some(Ok(7)));
 }

@@ -6,7 +6,7 @@ use hickory_proto::op::{self, Header, Message, MessageType, OpCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
-/// A question, encoded.
+/// An encoded query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     id: u16,
@@ -38,12 +38,12 @@ impl Query {
     }
 }
 
-/// The header of an answer.
+/// The header of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// RCODE: 0 is NOERROR.
     pub code: u8,
-    /// TC: the answer is truncated.
+    /// TC: the response is truncated.
     pub truncated: bool,
     /// ANCOUNT.
     pub answers: u16,
@@ -55,19 +55,14 @@ pub enum Stray {
     /// Fewer than twelve bytes.
     #[error("of {0} bytes")]
     Short(usize),
-    /// The id differs.
     #[error("with the wrong ID")]
     OtherId,
-    /// A question.
     #[error("that is a query")]
-    Question,
+    IsQuery,
 }
 
-/// Decodes the header of an answer. The records are not checked: an answer without an error
+/// Decodes the header of a response. The records are not checked: a response without an error
 /// succeeds even if its records are invalid.
-///
-/// # Errors
-/// The message does not answer this query.
 pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Stray> {
     let [i, d, flags, code, _, _, an, count, _, _, _, _, ..] = bytes else {
         return Err(Stray::Short(bytes.len()));
@@ -76,7 +71,7 @@ pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Stray> {
         return Err(Stray::OtherId);
     }
     if flags & 0x80 == 0 {
-        return Err(Stray::Question);
+        return Err(Stray::IsQuery);
     }
     Ok(Head {
         code: code & 0xf,
@@ -85,8 +80,8 @@ pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Stray> {
     })
 }
 
-/// Decodes an answer. Invalid authority or additional records are left out if it is complete without them: forwarders
-/// miscount or cut them, and other clients do not read that far.
+/// Decodes a response. Invalid authority or additional records are left out if it is complete without them: forwarders
+/// miscount or truncate them, and other clients do not read that far.
 pub fn decode(bytes: &[u8]) -> Option<Message> {
     Message::from_vec(bytes).ok().or_else(|| decode_each(bytes)).or_else(|| {
         let mut bytes = bytes.to_vec();
@@ -110,7 +105,7 @@ fn decode_each(bytes: &[u8]) -> Option<Message> {
     for _ in 0..counts.queries {
         message.queries.push(op::Query::read(&mut decoder).ok()?);
     }
-    let asked = message.queries.first().map(op::Query::query_type);
+    let queried = message.queries.first().map(op::Query::query_type);
     for (section, count, is_additional) in [
         (&mut message.answers, counts.answers, false),
         (&mut message.authorities, counts.authorities, false),
@@ -122,7 +117,7 @@ fn decode_each(bytes: &[u8]) -> Option<Message> {
             match Message::read_records(&mut start, 1, is_additional, metadata.op_code) {
                 Ok((_, Some(edns), _)) => message.metadata.merge_response_code(edns.rcode_high()),
                 Ok((record, None, _)) => section.extend(record),
-                Err(_) if asked == Some(kind) || matches!(kind, A | AAAA | CNAME | OPT) => {
+                Err(_) if queried == Some(kind) || matches!(kind, A | AAAA | CNAME | OPT) => {
                     return None;
                 }
                 Err(_) => {}
@@ -132,7 +127,8 @@ fn decode_each(bytes: &[u8]) -> Option<Message> {
     Some(message)
 }
 
-/// Moves past a record and returns its type. Zeros in place of a lost record look like one of type 0, which none has.
+/// Moves past a record and returns its type. Zeros in place of a lost record look like one of type 0, which is
+/// reserved.
 fn skip_record(decoder: &mut BinDecoder<'_>) -> Option<RecordType> {
     Name::read(decoder).ok()?;
     let kind = RecordType::read(decoder).ok().filter(|it| *it != RecordType::ZERO)?;
@@ -163,12 +159,12 @@ fn text(data: &RData) -> String {
 
 /// The expected texts that no record matches. Case, quotes, repeated blanks, a final dot and the
 /// notation of addresses are ignored.
-pub(super) fn missing(expected: &[String], came: &[String]) -> Vec<String> {
-    let came: Vec<String> = came.iter().map(|text| plain(text)).collect();
-    expected.iter().filter(|text| !came.contains(&plain(text))).cloned().collect()
+pub(super) fn missing(expected: &[String], received: &[String]) -> Vec<String> {
+    let received: Vec<String> = received.iter().map(|text| normalize(text)).collect();
+    expected.iter().filter(|text| !received.contains(&normalize(text))).cloned().collect()
 }
 
-fn plain(text: &str) -> String {
+fn normalize(text: &str) -> String {
     let words = text.split_whitespace().map(|word| {
         let word = word.trim_matches('"');
         match word.parse::<IpAddr>() {

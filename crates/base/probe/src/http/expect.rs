@@ -10,7 +10,7 @@ use super::response::{End, Malformed, Piece};
 use crate::outcome::{Cause, Seconds};
 use crate::regex::{Pattern, SEARCHED, SearchFailure};
 
-/// A page and its expected answer.
+/// A page and its expected response.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page {
     /// The path, sent unchanged.
@@ -29,39 +29,30 @@ pub struct Page {
     pub orderly: bool,
 }
 
-/// What came.
+/// The summary of an accepted response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// The status code.
+pub struct Summary {
     pub status: u16,
     /// Bytes of the body.
     pub bytes: u64,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "HTTP {}, {} bytes", self.status, Thousands(self.bytes))
     }
 }
 
-/// The answer is not the expected one.
+/// How a response differs from the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpFailure {
-    /// Another status.
-    #[error("HTTP {came}, expected {}", Ranges(.wanted))]
-    Status {
-        /// The status code.
-        came: u16,
-        /// The accepted ranges.
-        wanted: Box<[(u16, u16)]>,
-    },
-    /// Another body.
-    #[error("digest {}, expected {}", Hex(.came), Hex(.wanted))]
+    #[error("HTTP {received}, expected {}", Ranges(.expected))]
+    Status { received: u16, expected: Box<[(u16, u16)]> },
+    #[error("digest {}, expected {}", Hex(.received), Hex(.expected))]
     Digest {
         /// MD5 of the body.
-        came: [u8; 16],
-        /// The expected digest.
-        wanted: [u8; 16],
+        received: [u8; 16],
+        expected: [u8; 16],
     },
     /// The expression does not match.
     #[error("no match for the regex in {}", SearchedBytes(*.bytes))]
@@ -77,22 +68,19 @@ pub enum HttpFailure {
     },
     /// The search did not run.
     #[error("cannot evaluate the regex: {reason}")]
-    Search {
-        /// Why.
-        reason: SearchFailure,
-    },
+    Search { reason: SearchFailure },
     /// The body is incomplete.
-    #[error("connection closed after {}", PartialBody(*.came, *.of))]
-    Cut {
+    #[error("connection closed after {}", PartialBody(*.received, *.announced))]
+    Truncated {
         /// Received bytes of the body.
-        came: u64,
+        received: u64,
         /// Announced bytes; `None`: the last chunk is missing.
-        of: Option<u64>,
+        announced: Option<u64>,
     },
     /// The response is not valid HTTP.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// The server stopped sending before the answer was complete.
+    /// The server stopped sending before the response was complete.
     #[error("no more data within {} after {} bytes", Seconds(*.within), Thousands(*.bytes))]
     Stalled {
         /// The configured timeout.
@@ -100,13 +88,12 @@ pub enum HttpFailure {
         /// Bytes received until then.
         bytes: u64,
     },
-    /// There is no such url.
     #[error("there is no url {0}")]
     NoUrl(usize),
-    /// The answer takes too long as a whole.
+    /// The whole response takes too long.
     #[error("not complete within {}, {} bytes so far", Seconds(*.within), Thousands(*.bytes))]
     TooSlow {
-        /// The limit for a whole answer.
+        /// The limit for a whole response.
         within: Duration,
         /// Bytes received until then.
         bytes: u64,
@@ -126,7 +113,7 @@ impl From<HttpFailure> for Cause {
     }
 }
 
-/// Collects what is needed to check an answer. Its memory is bounded: a digest of the body, and the
+/// Collects what is needed to check a response. Its memory is bounded: a digest of the body, and the
 /// searched part of the text if there is an expression.
 #[derive(Debug)]
 pub struct Judge<'a> {
@@ -151,7 +138,6 @@ pub struct Search {
 }
 
 impl<'a> Judge<'a> {
-    /// Creates a judge for this page.
     pub fn new(page: &'a Page) -> Self {
         Self {
             page,
@@ -164,20 +150,20 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Processes a piece of the answer.
+    /// Processes a piece of the response.
     pub fn take(&mut self, piece: &Piece<'_>) {
         self.ends_with_head = matches!(piece, Piece::Head(_));
         match piece {
             Piece::Head(head) => {
                 self.head = head.len();
-                self.keep(head);
+                self.store_for_search(head);
             }
             Piece::Body(part) => {
                 self.bytes = self.bytes.saturating_add(u64::try_from(part.len()).unwrap_or(0));
                 for digest in [&mut self.digest, &mut self.framed].into_iter().flatten() {
                     digest.update(part);
                 }
-                self.keep(part);
+                self.store_for_search(part);
             }
             // The first chunk header comes before its data.
             Piece::Framing(part) if self.digest.is_some() => {
@@ -187,7 +173,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A record of TLS has ended. Keepalived reads one at a time, and never searches headers that end with theirs.
+    /// Marks the end of a TLS record. Keepalived reads one at a time, and does not search headers that end a record.
     pub(super) fn end_of_record(&mut self) {
         if self.ends_with_head
             && let Some(text) = &mut self.text
@@ -197,7 +183,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn keep(&mut self, part: &[u8]) {
+    fn store_for_search(&mut self, part: &[u8]) {
         let room = self.head.saturating_add(SEARCHED);
         if let Some(text) = &mut self.text {
             let room = room.saturating_sub(text.len());
@@ -206,39 +192,35 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks the status as soon as it is known.
-    ///
-    /// # Errors
-    /// The status is not accepted.
-    pub fn status(&self, came: u16) -> Result<(), HttpFailure> {
-        let wanted: &[(u16, u16)] = match &*self.page.status {
+    pub fn status(&self, received: u16) -> Result<(), HttpFailure> {
+        let expected: &[(u16, u16)] = match &*self.page.status {
             [] => &[(200, 299)],
             ranges => ranges,
         };
-        if wanted.iter().any(|(first, last)| (*first..=*last).contains(&came)) {
+        if expected.iter().any(|(first, last)| (*first..=*last).contains(&received)) {
             return Ok(());
         }
-        Err(HttpFailure::Status { came, wanted: wanted.into() })
+        Err(HttpFailure::Status { received, expected: expected.into() })
     }
 
     /// Checks the body except for the expression, and returns the text to search.
     ///
     /// A truncated body fails only if there is a digest; otherwise it is accepted, as in
     /// Keepalived.
-    ///
-    /// # Errors
-    /// The body is not the expected one.
     pub fn body(&mut self, end: End) -> Result<Option<Search>, HttpFailure> {
-        if let (Some(wanted), Some(came)) = (self.page.digest, self.digest.take()) {
-            let came: [u8; 16] = came.finalize().into();
+        if let (Some(expected), Some(received)) = (self.page.digest, self.digest.take()) {
+            let received: [u8; 16] = received.finalize().into();
             let framed = self.framed.take().map(|framed| <[u8; 16]>::from(framed.finalize()));
-            if came != wanted && framed != Some(wanted) {
+            if received != expected && framed != Some(expected) {
                 return Err(match end {
-                    End::Complete => HttpFailure::Digest { came, wanted },
-                    End::Cut { came, of } => HttpFailure::Cut { came, of },
+                    End::Complete => HttpFailure::Digest { received, expected },
+                    End::Truncated { received, announced } => {
+                        HttpFailure::Truncated { received, announced }
+                    }
                 });
             }
         }
-        Ok(self.text.take().map(|answer| Search { head: self.head.min(answer.len()), answer }))
+        Ok(self.text.take().map(|text| Search { head: self.head.min(text.len()), answer: text }))
     }
 
     /// Checks the result of the search.
@@ -257,7 +239,9 @@ impl<'a> Judge<'a> {
             (Err(reason), ..) => Err(HttpFailure::Search { reason }),
             (Ok(Some(_)), false, _) => Ok(()),
             (Ok(Some(_)), true, _) => Err(HttpFailure::Match { bytes: self.bytes }),
-            (Ok(None), _, End::Cut { came, of }) => Err(HttpFailure::Cut { came, of }),
+            (Ok(None), _, End::Truncated { received, announced }) => {
+                Err(HttpFailure::Truncated { received, announced })
+            }
             (Ok(None), true, End::Complete) => Ok(()),
             (Ok(None), false, End::Complete) => Err(HttpFailure::NoMatch { bytes: self.bytes }),
         }
@@ -285,7 +269,7 @@ impl fmt::Display for Ranges<'_> {
     }
 }
 
-/// 32 digits.
+/// A digest as 32 hexadecimal digits.
 struct Hex<'a>(&'a [u8; 16]);
 
 impl fmt::Display for Hex<'_> {
@@ -329,7 +313,7 @@ struct PartialBody(u64, Option<u64>);
 impl fmt::Display for PartialBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Some(of) => write!(f, "{} of {} bytes", Thousands(self.0), Thousands(of)),
+            Some(announced) => write!(f, "{} of {} bytes", Thousands(self.0), Thousands(announced)),
             None => write!(f, "{} bytes, before the last chunk", Thousands(self.0)),
         }
     }

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// The version of HTTP and the `Connection` header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Version {
-    /// 1.0
     #[default]
     V10,
     /// 1.0 with `Connection: close`.
@@ -39,13 +38,13 @@ mod tests {
     use super::*;
 
     fn text(version: Version, host: Option<&str>, to: &str) -> String {
-        let to = to.parse().expect("an address");
-        String::from_utf8(request(version, "/h", host, to)).expect("text")
+        let to = to.parse().expect("socket address");
+        String::from_utf8(request(version, "/h", host, to)).expect("valid UTF-8")
     }
 
     // Captured from Keepalived 2.2.7.
     #[test]
-    fn is_byte_for_byte_keepalived_s() {
+    fn request_is_identical_to_keepalived() {
         assert_eq!(
             text(Version::V10, None, "198.51.100.1:80"),
             "GET /h HTTP/1.0\r\nUser-Agent: KeepAliveClient\r\nHost: 198.51.100.1:80\r\n\r\n"

@@ -17,7 +17,7 @@ use super::Version;
 /// Maximum size of the headers in bytes, informational responses included.
 pub const MAX_HEAD: usize = 64 * 1024;
 /// Bytes within which a response must show that it is HTTP.
-const UNDECIDED: usize = 40;
+const DETECTION_BYTES: usize = 40;
 
 /// A response that is being parsed.
 #[derive(Debug)]
@@ -28,8 +28,7 @@ pub struct Response {
     /// Bytes of informational responses (1xx) before it.
     skipped: usize,
     status: Option<u16>,
-    /// Total bytes received.
-    taken: u64,
+    bytes_received: u64,
     /// Bytes of the body, without chunk headers.
     body: u64,
     /// The first chunk line so far, while a body that is announced as chunked may still turn out to be plain.
@@ -42,7 +41,6 @@ enum State {
     Body(Framing, Body),
 }
 
-/// What was read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Piece<'a> {
     /// The final response's status line and headers, with the empty line.
@@ -56,7 +54,6 @@ pub enum Piece<'a> {
 /// Whether the response is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// More is to come.
     More,
     /// The body has ended.
     Complete,
@@ -65,14 +62,12 @@ pub enum Progress {
 /// How a response ended when the connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// As it should.
     Complete,
-    /// Too early.
-    Cut {
+    Truncated {
         /// Received bytes of the body.
-        came: u64,
+        received: u64,
         /// Announced bytes; `None`: the last chunk is missing.
-        of: Option<u64>,
+        announced: Option<u64>,
     },
 }
 
@@ -81,10 +76,10 @@ pub enum End {
 pub enum Malformed {
     /// The connection closed without any data.
     #[error("connection closed without a response")]
-    Nothing,
+    Empty,
     /// The connection closed before the headers were complete.
     #[error("connection closed within the headers, after {0} bytes")]
-    CutHead(u64),
+    TruncatedHead(u64),
     /// It does not start like HTTP.
     #[error("not HTTP")]
     NotHttp,
@@ -103,14 +98,13 @@ impl Default for Response {
 }
 
 impl Response {
-    /// Nothing has come yet.
     pub fn new() -> Self {
         Self {
             state: State::Head,
             head: Vec::new(),
             skipped: 0,
             status: None,
-            taken: 0,
+            bytes_received: 0,
             body: 0,
             first_chunk_line: None,
         }
@@ -132,9 +126,8 @@ impl Response {
         !matches!(self.state, State::Head)
     }
 
-    /// Bytes that came, all in all.
-    pub fn taken(&self) -> u64 {
-        self.taken
+    pub fn bytes_received(&self) -> u64 {
+        self.bytes_received
     }
 
     /// Bytes of the body so far.
@@ -142,20 +135,20 @@ impl Response {
         self.body
     }
 
-    /// Parses received bytes; passes each piece to `each`.
+    /// Parses received bytes; passes each piece to `on_piece`.
     ///
     /// # Errors
-    /// The server does not speak HTTP. Do not call this again then.
+    /// The server does not speak HTTP. Do not call this again after an error.
     pub fn take(
         &mut self,
         mut bytes: &[u8],
-        each: &mut dyn FnMut(Piece<'_>),
+        on_piece: &mut dyn FnMut(Piece<'_>),
     ) -> Result<Progress, Malformed> {
-        self.taken = self.taken.saturating_add(length(bytes));
+        self.bytes_received = self.bytes_received.saturating_add(length(bytes));
         while let [first, ..] = bytes {
             let consumed = match &mut self.state {
                 State::Head => {
-                    self.head_byte(*first, each)?;
+                    self.head_byte(*first, on_piece)?;
                     1
                 }
                 State::Body(_, body) if body.is_done() => break,
@@ -163,7 +156,7 @@ impl Response {
                     let data = front(bytes, body.plain());
                     body.passed(length(data));
                     self.body += length(data);
-                    each(Piece::Body(data));
+                    on_piece(Piece::Body(data));
                     data.len()
                 }
                 State::Body(_, body) => {
@@ -171,7 +164,7 @@ impl Response {
                         self.first_chunk_line.take_if(|line| !continues_size(line, *first))
                     {
                         self.body = length(&line);
-                        each(Piece::Body(&line));
+                        on_piece(Piece::Body(&line));
                         self.state =
                             State::Body(Framing::UntilClose, Body::tolerant(Framing::UntilClose));
                         continue;
@@ -181,7 +174,7 @@ impl Response {
                         line => *line = None,
                     }
                     // Byte by byte, so that the codec returns no data together with the framing.
-                    each(Piece::Framing(&bytes[..1]));
+                    on_piece(Piece::Framing(&bytes[..1]));
                     body.advance(&bytes[..1]).map_err(|_| Malformed::BadChunk)?.consumed
                 }
             };
@@ -193,20 +186,22 @@ impl Response {
         })
     }
 
-    /// The connection was closed.
+    /// Classifies the response after the connection was closed.
     ///
     /// # Errors
-    /// Not even the headers were complete.
+    /// The headers are incomplete.
     pub fn end(&self) -> Result<End, Malformed> {
         match &self.state {
-            State::Head if self.taken == 0 => Err(Malformed::Nothing),
+            State::Head if self.bytes_received == 0 => Err(Malformed::Empty),
             State::Head => match self.begins_as_response() {
-                true => Err(Malformed::CutHead(self.taken)),
+                true => Err(Malformed::TruncatedHead(self.bytes_received)),
                 false => Err(Malformed::NotHttp),
             },
             State::Body(_, body) if body.may_close() => Ok(End::Complete),
-            State::Body(Framing::Length(of), _) => Ok(End::Cut { came: self.body, of: Some(*of) }),
-            State::Body(..) => Ok(End::Cut { came: self.body, of: None }),
+            State::Body(Framing::Length(announced), _) => {
+                Ok(End::Truncated { received: self.body, announced: Some(*announced) })
+            }
+            State::Body(..) => Ok(End::Truncated { received: self.body, announced: None }),
         }
     }
 
@@ -216,10 +211,14 @@ impl Response {
             || tolerant::status(&self.head).is_some()
     }
 
-    fn head_byte(&mut self, byte: u8, each: &mut dyn FnMut(Piece<'_>)) -> Result<(), Malformed> {
+    fn head_byte(
+        &mut self,
+        byte: u8,
+        on_piece: &mut dyn FnMut(Piece<'_>),
+    ) -> Result<(), Malformed> {
         self.head.push(byte);
-        // What has no status code so far is another protocol: its first line may never end.
-        if self.head.len() == UNDECIDED && !self.begins_as_response() {
+        // Input without a status code by now is another protocol, whose first line may never end.
+        if self.head.len() == DETECTION_BYTES && !self.begins_as_response() {
             return Err(Malformed::NotHttp);
         }
         if self.skipped + self.head.len() > MAX_HEAD {
@@ -236,7 +235,7 @@ impl Response {
             self.skipped += text.len();
             return Ok(());
         }
-        each(Piece::Head(&text));
+        on_piece(Piece::Head(&text));
         let mut head = Head::default();
         tolerant::parse_response(&text, &mut head);
         let framing = tolerant::framing(&head);
@@ -252,12 +251,12 @@ fn is_informational(status: u16) -> bool {
 
 const PREFIX: &[u8] = b"HTTP/";
 
-/// Whether this is how HTTP begins, as far as it has come.
+/// Whether the bytes so far match the start of an HTTP response.
 fn starts_as_http(head: &[u8]) -> bool {
-    head.iter().zip(PREFIX).all(|(came, wanted)| came.eq_ignore_ascii_case(wanted))
+    head.iter().zip(PREFIX).all(|(received, expected)| received.eq_ignore_ascii_case(expected))
 }
 
-/// Whether a chunk header that begins with `line` can go on with `byte`.
+/// Whether a chunk header that begins with `line` can continue with `byte`.
 fn continues_size(line: &[u8], byte: u8) -> bool {
     let ends_number = !line.is_empty() && (byte == b';' || byte.is_ascii_whitespace());
     byte.is_ascii_hexdigit() || ends_number || line.contains(&b';')
@@ -267,7 +266,7 @@ fn length(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
-/// At most `most` bytes from the front.
-fn front(bytes: &[u8], most: u64) -> &[u8] {
-    usize::try_from(most).ok().and_then(|most| bytes.get(..most)).unwrap_or(bytes)
+/// The first `max` bytes, or all if there are fewer.
+fn front(bytes: &[u8], max: u64) -> &[u8] {
+    usize::try_from(max).ok().and_then(|max| bytes.get(..max)).unwrap_or(bytes)
 }

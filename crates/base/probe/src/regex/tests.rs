@@ -11,13 +11,13 @@ fn regex(pattern: &str, options: &str) -> Pattern {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("build runtime")
 }
 
 #[test]
-fn a_search_that_takes_long_holds_nobody_up() {
+fn slow_search_does_not_block_short_ones() {
     let expressions = Expressions::default();
-    // Quadratic: seconds on an answer of this size.
+    // Quadratic: seconds on a response of this size.
     let shared = expressions.get(&regex("(?=a)a.*z", ""));
     runtime().block_on(async {
         let text = || vec![b'a'; 60_000];
@@ -26,16 +26,16 @@ fn a_search_that_takes_long_holds_nobody_up() {
             let slow = shared.search(text(), 0, limit).await;
             assert_eq!(slow, Err(SearchFailure::TooSlow));
         }
-        // They go on; another one does not begin, and that is not the server's fault.
+        // Those searches still run, so another cannot start. That is a local failure.
         let another = shared.search(text(), 0, limit).await;
         assert_eq!(another, Err(SearchFailure::Busy));
-        // Short answers are searched at once.
+        // Short responses are searched at once.
         assert_eq!(shared.search(b"aaz".to_vec(), 0, limit).await, Ok(Some(0)));
     });
 }
 
 #[test]
-fn a_long_answer_is_searched_on_a_thread() {
+fn long_response_is_searched_on_a_thread() {
     let expressions = Expressions::default();
     let shared = expressions.get(&regex("(?<=x)end$", ""));
     let mut text = vec![b'x'; 10_000];

@@ -17,22 +17,21 @@ pub enum Malformed {
     TooLong,
 }
 
-/// Takes bytes, returns the codes of replies. Their text is dropped: it must not reach logs. Stores at most a line.
+/// Parses the codes of replies. Their text is dropped: it must not reach logs. Stores at most a line.
 #[derive(Debug, Default)]
 pub struct ReplyReader {
     /// Unparsed input.
     rest: Vec<u8>,
     /// The code of the incomplete reply, and its number of lines.
-    begun: Option<(u16, usize)>,
+    partial: Option<(u16, usize)>,
 }
 
 impl ReplyReader {
-    /// Nothing came yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes what came.
+    /// Appends received bytes.
     pub fn take(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
     }
@@ -40,7 +39,7 @@ impl ReplyReader {
     /// The next reply, when it is complete.
     ///
     /// # Errors
-    /// The input is not SMTP. Do not call this again then.
+    /// The input is not SMTP. Do not call this again after an error.
     pub fn reply(&mut self) -> Result<Option<u16>, Malformed> {
         while let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
             if end > MAX_LINE {
@@ -67,7 +66,7 @@ impl ReplyReader {
             [b'-', ..] => false,
             _ => return Err(Malformed::Line),
         };
-        let (reply, lines) = self.begun.take().unwrap_or((code, 0));
+        let (reply, lines) = self.partial.take().unwrap_or((code, 0));
         if reply != code {
             return Err(Malformed::Line);
         }
@@ -77,7 +76,7 @@ impl ReplyReader {
         if lines >= MAX_LINES {
             return Err(Malformed::TooLong);
         }
-        self.begun = Some((reply, lines + 1));
+        self.partial = Some((reply, lines + 1));
         Ok(None)
     }
 }

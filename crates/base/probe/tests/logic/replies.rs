@@ -19,7 +19,7 @@ mod portions;
 #[path = "../../../../../fuzz/src/smtp_reply.rs"]
 mod smtp_reply;
 
-fn over_seeds(target: &str, least: usize, run: fn(&[u8])) {
+fn over_seeds(target: &str, min_seeds: usize, run: fn(&[u8])) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds").join(target);
     let mut seeds = 0;
     for entry in fs::read_dir(folder).unwrap() {
@@ -36,25 +36,25 @@ fn over_seeds(target: &str, least: usize, run: fn(&[u8])) {
         }
         seeds += 1;
     }
-    assert!(seeds >= least, "only {seeds} seeds found");
+    assert!(seeds >= min_seeds, "only {seeds} seeds found");
 }
 
 #[test]
-fn web_servers() {
+fn http_response_seeds_pass() {
     over_seeds("http_response", 8, http_response::run);
 }
 
 #[test]
-fn mail_servers() {
+fn smtp_reply_seeds_pass() {
     over_seeds("smtp_reply", 5, smtp_reply::run);
 }
 
 #[test]
-fn name_servers() {
+fn dns_reply_seeds_pass() {
     over_seeds("dns_reply", 5, dns_reply::run);
 }
 
 #[test]
-fn expressions() {
+fn expression_seeds_pass() {
     over_seeds("expression", 7, expression::run);
 }

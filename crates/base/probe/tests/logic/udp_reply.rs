@@ -36,7 +36,7 @@ proptest! {
         target::run(&data);
     }
 
-    /// Few different bytes, so that much of it matches.
+    /// Uses few distinct bytes, so that many replies match.
     #[test]
     fn similar_bytes_pass(
         max in 0..20_u8,

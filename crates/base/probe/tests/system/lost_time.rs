@@ -17,180 +17,180 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::plain_get;
 
-/// `connect_timeout`; long enough for an answer on a machine that does much else.
+/// `connect_timeout`; long enough for a response on a busy machine.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// When a server may answer.
+/// When the server responds.
 #[derive(Clone, Copy, Debug)]
-enum Answer {
-    /// While the balancer stands still: the answer lies in the socket's buffer.
+enum Timing {
+    /// While the balancer is stalled: the response waits in the socket's buffer.
     Meanwhile,
-    /// Only when the balancer goes on.
+    /// After the balancer has resumed.
     Afterwards,
 }
 
-/// The server's side of the gate: it was asked, and waits until it may answer.
+/// The server's side of the gate: it reports the request, and waits for permission to respond.
 struct Gate(UnboundedSender<()>, mpsc::Receiver<()>);
 
 impl Gate {
     fn pass(&self) {
-        self.0.send(()).expect("the balancer hears");
-        self.1.recv().expect("it may answer");
+        self.0.send(()).expect("report request");
+        self.1.recv().expect("wait for permission");
     }
 }
 
 struct GateControl(UnboundedReceiver<()>, mpsc::Sender<()>);
 
 fn gate() -> (Gate, GateControl) {
-    let ((ask, asked), (open, opened)) = (unbounded_channel(), mpsc::channel());
-    (Gate(ask, opened), GateControl(asked, open))
+    let ((request, requested), (open, opened)) = (unbounded_channel(), mpsc::channel());
+    (Gate(request, opened), GateControl(requested, open))
 }
 
-/// Looks in a process that stands still once the server was asked. What the check says.
-fn look(
-    mut keeper: GateControl,
-    answer: Answer,
+/// Runs a probe, stalls the runtime when the server has received the request, and returns the result.
+fn run_with_stall(
+    mut control: GateControl,
+    timing: Timing,
     server: JoinHandle<()>,
-    look: impl Future<Output = Result<Success, Failure>>,
+    probe: impl Future<Output = Result<Success, Failure>>,
 ) -> String {
-    let stand_still = async {
-        keeper.0.recv().await.expect("the server is asked");
-        if let Answer::Meanwhile = answer {
-            keeper.1.send(()).expect("the server waits");
+    let stall = async {
+        control.0.recv().await.expect("the server receives the request");
+        if let Timing::Meanwhile = timing {
+            control.1.send(()).expect("resume server");
         }
         thread::sleep(2 * LIMIT);
-        if let Answer::Afterwards = answer {
-            // The look is over, and looked after, before the server is told.
+        if let Timing::Afterwards = timing {
+            // The timeout expires, and is handled, before the server may respond.
             tokio::time::sleep(Duration::from_millis(1)).await;
-            keeper.1.send(()).expect("the server waits");
+            control.1.send(()).expect("resume server");
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let both = async { tokio::join!(look, stand_still).0 };
-    let says = match runtime.expect("a runtime").block_on(both) {
+    let joined = async { tokio::join!(probe, stall).0 };
+    let text = match runtime.expect("build runtime").block_on(joined) {
         Ok(success) => success.detail.to_string(),
         Err(failure) => failure.cause.to_string(),
     };
-    server.join().expect("the server");
-    says
+    server.join().expect("join server");
+    text
 }
 
-fn both(meeting: fn(Answer) -> String, wanted: &str) {
-    // At the same time: each takes a while.
-    let first = thread::spawn(move || meeting(Answer::Meanwhile));
-    assert_eq!(meeting(Answer::Afterwards), wanted);
-    assert_eq!(first.join().expect("it ends"), wanted);
+fn assert_both_timings(scenario: fn(Timing) -> String, expected: &str) {
+    // Run both in parallel, because each takes seconds.
+    let first = thread::spawn(move || scenario(Timing::Meanwhile));
+    assert_eq!(scenario(Timing::Afterwards), expected);
+    assert_eq!(first.join().expect("join thread"), expected);
 }
 
 fn listen() -> (TcpListener, Target) {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a socket");
-    let mut target = Target::new(listener.local_addr().expect("an address"));
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("bind socket");
+    let mut target = Target::new(listener.local_addr().expect("socket address"));
     target.timeout = LIMIT;
     (listener, target)
 }
 
-fn hear(mut stream: &TcpStream, end: &[u8]) {
-    let (mut heard, mut byte) = (Vec::new(), [0]);
-    while !heard.ends_with(end) {
-        stream.read_exact(&mut byte).expect("more");
-        heard.push(byte[0]);
+fn read_until(mut stream: &TcpStream, end: &[u8]) {
+    let (mut input, mut byte) = (Vec::new(), [0]);
+    while !input.ends_with(end) {
+        stream.read_exact(&mut byte).expect("read request");
+        input.push(byte[0]);
     }
 }
 
 #[test]
-fn web_servers() {
-    fn meeting(answer: Answer) -> String {
-        let ((gate, keeper), (listener, target)) = (gate(), listen());
+fn http_probe_survives_stall() {
+    fn scenario(timing: Timing) -> String {
+        let ((gate, control), (listener, target)) = (gate(), listen());
         let server = thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("a connection");
-            hear(&stream, b"\r\n\r\n");
+            let (mut stream, _) = listener.accept().expect("accept connection");
+            read_until(&stream, b"\r\n\r\n");
             gate.pass();
-            stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nhello").expect("answered");
+            stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nhello").expect("send response");
         });
         let check = plain_get::http(target, "/");
-        look(keeper, answer, server, http::run(&check, 0, &Shared::default()))
+        run_with_stall(control, timing, server, http::run(&check, 0, &Shared::default()))
     }
-    both(meeting, "HTTP 200, 5 bytes");
+    assert_both_timings(scenario, "HTTP 200, 5 bytes");
 }
 
 #[test]
-fn mail_servers() {
-    fn meeting(answer: Answer) -> String {
-        let ((gate, keeper), (listener, target)) = (gate(), listen());
+fn smtp_probe_survives_stall() {
+    fn scenario(timing: Timing) -> String {
+        let ((gate, control), (listener, target)) = (gate(), listen());
         let server = thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("a connection");
+            let (mut stream, _) = listener.accept().expect("accept connection");
             gate.pass();
-            // In portions: the time that was lost is there for all of them.
-            stream.write_all(b"220-hello,\r\n").expect("said");
-            stream.write_all(b"220 who is there?\r\n").expect("said");
-            hear(&stream, b"\r\n");
-            stream.write_all(b"250 ok\r\n").expect("said");
+            // The extended timeout covers all lines of the reply.
+            stream.write_all(b"220-hello,\r\n").expect("send");
+            stream.write_all(b"220 who is there?\r\n").expect("send");
+            read_until(&stream, b"\r\n");
+            stream.write_all(b"250 ok\r\n").expect("send");
         });
         let check = Smtp { helo: "check.example".to_owned(), targets: vec![target] };
-        look(keeper, answer, server, smtp::run(&check))
+        run_with_stall(control, timing, server, smtp::run(&check))
     }
-    both(meeting, "SMTP 250");
+    assert_both_timings(scenario, "SMTP 250");
 }
 
-/// A question, as an answer without an error.
-fn answered(question: &[u8]) -> Vec<u8> {
-    let mut answer = question.to_vec();
-    answer[2] |= 0x80;
-    answer
+/// Turns a query into a response without an error.
+fn response_to(query: &[u8]) -> Vec<u8> {
+    let mut response = query.to_vec();
+    response[2] |= 0x80;
+    response
 }
 
-fn ask(target: Target) -> Dns {
+fn dns_check(target: Target) -> Dns {
     let name = "www.example.com".to_owned();
     Dns { record: RecordType::A, name, expected: Vec::new(), target }
 }
 
 #[test]
-fn name_servers() {
-    fn meeting(answer: Answer) -> String {
-        let (gate, keeper) = gate();
-        let socket = UdpSocket::bind(("127.0.0.1", 0)).expect("a socket");
-        let mut target = Target::new(socket.local_addr().expect("an address"));
+fn dns_probe_survives_stall() {
+    fn scenario(timing: Timing) -> String {
+        let (gate, control) = gate();
+        let socket = UdpSocket::bind(("127.0.0.1", 0)).expect("bind socket");
+        let mut target = Target::new(socket.local_addr().expect("socket address"));
         target.timeout = LIMIT;
         let server = thread::spawn(move || {
             let mut buffer = [0; 512];
-            let (count, from) = socket.recv_from(&mut buffer).expect("a question");
+            let (count, from) = socket.recv_from(&mut buffer).expect("read query");
             gate.pass();
-            socket.send_to(&answered(&buffer[..count]), from).expect("answered");
+            socket.send_to(&response_to(&buffer[..count]), from).expect("send response");
         });
-        look(keeper, answer, server, dns::run(&ask(target)))
+        run_with_stall(control, timing, server, dns::run(&dns_check(target)))
     }
-    both(meeting, "DNS NOERROR, answers: 0");
+    assert_both_timings(scenario, "DNS NOERROR, answers: 0");
 }
 
 #[test]
-fn name_servers_over_tcp() {
-    fn meeting(answer: Answer) -> String {
-        let (gate, keeper) = gate();
-        // The same port for both, as name servers have it.
+fn dns_probe_over_tcp_survives_stall() {
+    fn scenario(timing: Timing) -> String {
+        let (gate, control) = gate();
+        // Name servers use the same port for TCP and UDP.
         let (socket, listener, mut target) = std::iter::repeat_with(listen)
             .take(100)
             .find_map(|(listener, target)| {
                 Some((UdpSocket::bind(target.to).ok()?, listener, target))
             })
-            .expect("a port that is free for both");
+            .expect("a port that is free for TCP and UDP");
         target.timeout = LIMIT;
         let server = thread::spawn(move || {
             let mut buffer = [0; 512];
-            let (count, from) = socket.recv_from(&mut buffer).expect("a question");
-            let mut truncated = answered(&buffer[..count]);
+            let (count, from) = socket.recv_from(&mut buffer).expect("read query");
+            let mut truncated = response_to(&buffer[..count]);
             truncated[2] |= 0x02;
-            socket.send_to(&truncated, from).expect("answered");
-            let (mut stream, _) = listener.accept().expect("a connection");
+            socket.send_to(&truncated, from).expect("send response");
+            let (mut stream, _) = listener.accept().expect("accept connection");
             let mut length = [0; 2];
-            stream.read_exact(&mut length).expect("a length");
-            let question = buffer.get_mut(..usize::from(u16::from_be_bytes(length)));
-            let question = question.expect("a short question");
-            stream.read_exact(question).expect("a question");
+            stream.read_exact(&mut length).expect("read length");
+            let query = buffer.get_mut(..usize::from(u16::from_be_bytes(length)));
+            let query = query.expect("the query fits the buffer");
+            stream.read_exact(query).expect("read query");
             gate.pass();
-            stream.write_all(&length).expect("answered");
-            stream.write_all(&answered(question)).expect("answered");
+            stream.write_all(&length).expect("send response");
+            stream.write_all(&response_to(query)).expect("send response");
         });
-        look(keeper, answer, server, dns::run(&ask(target)))
+        run_with_stall(control, timing, server, dns::run(&dns_check(target)))
     }
-    both(meeting, "DNS NOERROR, answers: 0 over TCP");
+    assert_both_timings(scenario, "DNS NOERROR, answers: 0 over TCP");
 }

@@ -15,7 +15,7 @@ struct NameServer {
 const PORT: u16 = 28053;
 
 impl NameServer {
-    /// On a loopback address that no other process has.
+    /// Starts dnsmasq on a loopback address that is unique to this process.
     fn start(args: &[&str]) -> Self {
         let address = Ipv4Addr::from(0x7f00_0000 | (std::process::id() * 8 + 7) & 0xff_ffff);
         let child = Command::new("dnsmasq")
@@ -31,23 +31,23 @@ impl NameServer {
                 panic!("dnsmasq is missing ({error}): `tools/deps test` installs dnsmasq-base")
             });
         let mut this = Self { child, address };
-        let began = Instant::now();
+        let started = Instant::now();
         while TcpStream::connect((address, PORT)).is_err() {
-            assert!(this.child.try_wait().expect("a child").is_none(), "dnsmasq ended");
-            assert!(began.elapsed() < Duration::from_secs(60), "dnsmasq does not listen");
+            assert!(this.child.try_wait().expect("poll child").is_none(), "dnsmasq ended");
+            assert!(started.elapsed() < Duration::from_secs(60), "dnsmasq does not listen");
             std::thread::sleep(Duration::from_millis(10));
         }
         this
     }
 
-    /// What the check says, without the place and the time.
-    fn says(&self, record: RecordType, name: &str, expected: &[&str]) -> String {
+    /// The check's result, without the address and the duration.
+    fn result_text(&self, record: RecordType, name: &str, expected: &[&str]) -> String {
         let mut target = Target::new((self.address, PORT).into());
         target.timeout = Duration::from_secs(60);
         let expected = expected.iter().map(|text| (*text).to_owned()).collect();
         let check = Dns { record, name: name.to_owned(), expected, target };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        match runtime.expect("a runtime").block_on(run(&check)) {
+        match runtime.expect("build runtime").block_on(run(&check)) {
             Ok(success) => success.detail.to_string(),
             Err(failure) => failure.cause.to_string(),
         }
@@ -62,7 +62,7 @@ impl Drop for NameServer {
 }
 
 #[test]
-fn records_errors_and_long_answers() {
+fn records_errors_and_long_responses_are_reported() {
     let part = "x".repeat(200);
     let long = format!("--txt-record=long.example.com,{part},{part},{part}");
     let server = NameServer::start(&[
@@ -74,40 +74,43 @@ fn records_errors_and_long_answers() {
         "--edns-packet-max=512",
         &long,
     ]);
-    let says = |record, name, expected: &[&str]| server.says(record, name, expected);
+    let result_text = |record, name, expected: &[&str]| server.result_text(record, name, expected);
     assert_eq!(
-        says(RecordType::A, "www.example.com", &["198.51.100.7"]),
+        result_text(RecordType::A, "www.example.com", &["198.51.100.7"]),
         "DNS NOERROR, answers: 1"
     );
     assert_eq!(
-        says(RecordType::AAAA, "WWW.example.com.", &["2001:DB8:0::7"]),
+        result_text(RecordType::AAAA, "WWW.example.com.", &["2001:DB8:0::7"]),
         "DNS NOERROR, answers: 1"
     );
     assert_eq!(
-        says(RecordType::MX, "example.com", &["10 mail.example.com"]),
+        result_text(RecordType::MX, "example.com", &["10 mail.example.com"]),
         "DNS NOERROR, answers: 1"
     );
     assert_eq!(
-        says(RecordType::TXT, "example.com", &["\"v=spf1 -all\""]),
+        result_text(RecordType::TXT, "example.com", &["\"v=spf1 -all\""]),
         "DNS NOERROR, answers: 1"
     );
-    // The alias and what it leads to.
+    // The CNAME and its target.
     assert_eq!(
-        says(RecordType::A, "web.example.com", &["198.51.100.7", "www.example.com"]),
+        result_text(RecordType::A, "web.example.com", &["198.51.100.7", "www.example.com"]),
         "DNS NOERROR, answers: 2"
     );
     assert_eq!(
-        says(RecordType::A, "www.example.com", &["198.51.100.8"]),
+        result_text(RecordType::A, "www.example.com", &["198.51.100.8"]),
         "the DNS response lacks 198.51.100.8; it has 198.51.100.7"
     );
     // No error and no answer.
-    assert_eq!(says(RecordType::MX, "www.example.com", &[]), "DNS NOERROR, answers: 0");
-    assert_eq!(says(RecordType::A, "none.example.com", &[]), "DNS NXDOMAIN, expected NOERROR");
-    // It is nobody's, and there is nobody to be asked.
-    assert_eq!(says(RecordType::SOA, ".", &[]), "DNS REFUSED, expected NOERROR");
+    assert_eq!(result_text(RecordType::MX, "www.example.com", &[]), "DNS NOERROR, answers: 0");
+    assert_eq!(
+        result_text(RecordType::A, "none.example.com", &[]),
+        "DNS NXDOMAIN, expected NOERROR"
+    );
+    // The server is not authoritative for the root, and has no upstream server.
+    assert_eq!(result_text(RecordType::SOA, ".", &[]), "DNS REFUSED, expected NOERROR");
     // 600 bytes do not fit into a packet without EDNS.
     assert_eq!(
-        says(RecordType::TXT, "long.example.com", &[&part.repeat(3)]),
+        result_text(RecordType::TXT, "long.example.com", &[&part.repeat(3)]),
         "DNS NOERROR, answers: 1 over TCP"
     );
 }

@@ -18,7 +18,7 @@ use standfast_probe as probe;
 
 use crate::plain_get;
 
-/// A look at one page, to be adjusted.
+/// A builder for a probe of one page.
 struct Get {
     http: Http,
     shared: Shared,
@@ -26,7 +26,7 @@ struct Get {
 
 fn get(to: SocketAddr, path: &str) -> Get {
     let mut target = Target::new(to);
-    // Nothing here waits for it unless it is to fail; a busy machine must not make it fail.
+    // A long timeout, so that a busy machine does not fail the test.
     target.timeout = Duration::from_secs(60);
     Get { http: plain_get::http(target, path), shared: Shared::default() }
 }
@@ -77,7 +77,7 @@ impl Get {
         this
     }
 
-    fn orderly(mut self) -> Self {
+    fn require_close_notify(mut self) -> Self {
         self.page().orderly = true;
         self
     }
@@ -107,11 +107,11 @@ impl Get {
 
     fn run(&self) -> Result<Success, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(http::run(&self.http, 0, &self.shared))
+        runtime.expect("build runtime").block_on(http::run(&self.http, 0, &self.shared))
     }
 
-    /// What came, without the place and the time.
-    fn says(&self) -> String {
+    /// The probe's result, without the address and the duration.
+    fn result_text(&self) -> String {
         match self.run() {
             Ok(success) => success.detail.to_string(),
             Err(failure) => failure.cause.to_string(),

@@ -6,7 +6,7 @@ use std::process::Command;
 use super::*;
 use crate::key::{KeyError, Password};
 
-/// Makes a certificate that signs itself.
+/// Creates a self-signed certificate.
 fn certificate(file: &Path) {
     let key = file.with_extension("key");
     let output = Command::new("openssl")
@@ -16,51 +16,52 @@ fn certificate(file: &Path) {
         .arg("-out")
         .arg(file)
         .output()
-        .expect("openssl is there");
+        .expect("run openssl");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
-fn files_that_go_away_count_as_they_were() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn missing_or_damaged_file_keeps_previous_config() {
+    let directory = tempfile::tempdir().expect("create directory");
     let ca = directory.path().join("ca.pem");
     let settings = Settings { verify: true, ca: Some(ca.clone()), ..Settings::default() };
     let clients = Clients::default();
-    let began = Instant::now();
-    let at = |minutes: u32| clients.client(&settings, began + 2 * FRESH * minutes);
+    let started = Instant::now();
+    let at = |minutes: u32| clients.config_at(&settings, started + 2 * CHECK_INTERVAL * minutes);
     assert!(matches!(at(0), Err(TlsFailure::File { .. })));
     certificate(&ca);
-    let first = at(1).expect("it is there now");
-    std::fs::remove_file(&ca).expect("removed");
-    assert!(Arc::ptr_eq(&first, &at(2).expect("as it was")));
-    std::fs::write(&ca, "half a fi").expect("written");
-    assert!(Arc::ptr_eq(&first, &at(3).expect("as it was")));
+    let first = at(1).expect("the file exists");
+    std::fs::remove_file(&ca).expect("remove file");
+    assert!(Arc::ptr_eq(&first, &at(2).expect("the previous configuration")));
+    std::fs::write(&ca, "half a fi").expect("write file");
+    assert!(Arc::ptr_eq(&first, &at(3).expect("the previous configuration")));
     certificate(&ca);
-    assert!(!Arc::ptr_eq(&first, &at(4).expect("the new one")));
+    assert!(!Arc::ptr_eq(&first, &at(4).expect("the new configuration")));
 }
 
 #[test]
-fn files_that_hang_are_left_alone_until_they_answer() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn files_are_not_reloaded_while_a_check_is_pending() {
+    let directory = tempfile::tempdir().expect("create directory");
     let ca = directory.path().join("ca.pem");
     certificate(&ca);
     let settings = Settings { verify: true, ca: Some(ca), ..Settings::default() };
     let clients = Clients::default();
-    let anew = || {
+    let reload = || {
         clients.read_files_again();
-        clients.client(&settings, Instant::now()).expect("a client")
+        clients.config_at(&settings, Instant::now()).expect("a client")
     };
-    let first = anew();
-    let (look, hanging) = channel();
-    clients.0.borrow_mut().get_mut(&settings).expect("it is known").hanging = Some(hanging);
-    assert!(Arc::ptr_eq(&first, &anew()));
-    drop(look);
-    assert!(!Arc::ptr_eq(&first, &anew()));
+    let first = reload();
+    let (sender, pending_check) = channel();
+    clients.0.borrow_mut().get_mut(&settings).expect("a cached client").pending_check =
+        Some(pending_check);
+    assert!(Arc::ptr_eq(&first, &reload()));
+    drop(sender);
+    assert!(!Arc::ptr_eq(&first, &reload()));
 }
 
 #[test]
-fn keys_with_a_password_are_read_as_openssl_writes_them() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn keys_encrypted_by_openssl_are_decrypted() {
+    let directory = tempfile::tempdir().expect("create directory");
     let [certificate, plain, key] = ["c.pem", "c.key", "e.key"].map(|it| directory.path().join(it));
     self::certificate(&certificate);
     let with = |password: Option<&str>| Settings {
@@ -69,7 +70,7 @@ fn keys_with_a_password_are_read_as_openssl_writes_them() {
         password: password.map(Password::new),
         ..Settings::default()
     };
-    for how in [
+    for command in [
         "pkcs8 -topk8",
         "pkcs8 -topk8 -v2 aes-128-cbc -v2prf hmacWithSHA1",
         "pkcs8 -topk8 -v2 aes-192-cbc -v2prf hmacWithSHA512 -iter 5",
@@ -81,41 +82,45 @@ fn keys_with_a_password_are_read_as_openssl_writes_them() {
         "pkcs8 -topk8 -scrypt",
     ] {
         let output = Command::new("openssl")
-            .args(how.split(' '))
+            .args(command.split(' '))
             .args(["-passout", "pass:open sesame", "-in"])
             .arg(&plain)
             .arg("-out")
             .arg(&key)
             .output()
-            .expect("openssl is there");
-        assert!(output.status.success(), "{how}: {}", String::from_utf8_lossy(&output.stderr));
-        let said = |password| match with(password).objection() {
+            .expect("run openssl");
+        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+        let key_error = |password| match with(password).objection() {
             None => None,
             Some(TlsFailure::Key { error, .. }) => Some(error),
-            Some(other) => panic!("{how}: {other}"),
+            Some(other) => panic!("{command}: {other}"),
         };
-        let known = !how.contains("des3") && !how.contains("scrypt");
-        assert_eq!(said(Some("open sesame")), (!known).then_some(KeyError::Unknown), "{how}");
-        assert_eq!(said(None), Some(KeyError::NoPassword), "{how}");
-        if known {
-            assert_eq!(said(Some("close sesame")), Some(KeyError::WrongPassword), "{how}");
+        let is_supported = !command.contains("des3") && !command.contains("scrypt");
+        assert_eq!(
+            key_error(Some("open sesame")),
+            (!is_supported).then_some(KeyError::UnsupportedEncryption),
+            "{command}"
+        );
+        assert_eq!(key_error(None), Some(KeyError::NoPassword), "{command}");
+        if is_supported {
+            assert_eq!(key_error(Some("close sesame")), Some(KeyError::WrongPassword), "{command}");
         }
     }
-    std::fs::write(&key, "nothing").expect("written");
-    let missing = with(None).objection().expect("an objection");
+    std::fs::write(&key, "nothing").expect("write file");
+    let missing = with(None).objection().expect("an error");
     assert!(matches!(missing, TlsFailure::Key { error: KeyError::Missing, .. }), "{missing}");
 }
 
 #[test]
-fn the_client_s_certificate_is_never_blamed_on_a_server() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let openssl = |words: &str| {
+fn unusable_client_key_is_rejected_and_v1_certificate_is_accepted() {
+    let directory = tempfile::tempdir().expect("create directory");
+    let openssl = |args: &str| {
         let mut command = Command::new("openssl");
-        let output = command.args(words.split(' ')).current_dir(&directory).output();
-        let output = output.expect("openssl is there");
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = command.args(args.split(' ')).current_dir(&directory).output();
+        let output = output.expect("run openssl");
+        assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
     };
-    let objection = |key: &str| {
+    let error_with = |key: &str| {
         let [certificate, key] = ["old.pem", key].map(|it| Some(directory.path().join(it)));
         Settings { certificate, key, ..Settings::default() }.objection()
     };
@@ -123,10 +128,10 @@ fn the_client_s_certificate_is_never_blamed_on_a_server() {
     openssl("genrsa -out short.key 1024");
     openssl("ecparam -genkey -noout -name prime256v1 -out other.key");
     for key in ["short.key", "other.key"] {
-        assert!(matches!(objection(key), Some(TlsFailure::Content { .. })), "{key}");
+        assert!(matches!(error_with(key), Some(TlsFailure::Content { .. })), "{key}");
     }
-    // Without extensions OpenSSL before 3.2 makes a certificate of version 1.
+    // Without extensions OpenSSL before 3.2 creates an X.509 v1 certificate.
     openssl("req -new -key old.key -subj /CN=client -out request.pem");
     openssl("x509 -req -in request.pem -signkey old.key -out old.pem");
-    assert_eq!(objection("old.key"), None);
+    assert_eq!(error_with("old.key"), None);
 }

@@ -1,22 +1,22 @@
-//! Certificates, made by openssl.
+//! Creates test certificates with openssl.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A directory with an authority (`ca.pem`) and what it signed.
+/// A directory with a CA (`ca.pem`) and the certificates that it has signed.
 pub(crate) struct Certificates {
     directory: PathBuf,
-    /// Removes it at the end, if it is ours.
+    /// Removes the directory on drop, if this process created it.
     _guard: Option<tempfile::TempDir>,
 }
 
 impl Certificates {
-    /// `good` for www.example.com and 127.0.0.1; `expired` for the same; `client`.
+    /// Creates `good` and `expired`, both for www.example.com and 127.0.0.1, and `client`.
     pub(crate) fn new() -> Self {
-        let guard = tempfile::tempdir().expect("a directory");
+        let guard = tempfile::tempdir().expect("create directory");
         let this = Self { directory: guard.path().to_owned(), _guard: Some(guard) };
-        this.authority("ca");
-        this.authority("other-ca");
+        this.create_ca("ca");
+        this.create_ca("other-ca");
         let names = "subjectAltName=DNS:www.example.com,IP:127.0.0.1";
         this.signed("good", "30", names);
         this.signed("expired", "-1", names);
@@ -24,7 +24,7 @@ impl Certificates {
         this
     }
 
-    /// Those that another process made.
+    /// Uses the certificates that another process has created.
     pub(crate) fn at(directory: PathBuf) -> Self {
         Self { directory, _guard: None }
     }
@@ -33,7 +33,7 @@ impl Certificates {
         self.directory.join(name)
     }
 
-    fn authority(&self, name: &str) {
+    fn create_ca(&self, name: &str) {
         let (key, certificate) = (format!("{name}.key"), format!("{name}.pem"));
         let subject = format!("/CN=Test {name}");
         self.openssl(&[
@@ -61,7 +61,7 @@ impl Certificates {
 
     pub(crate) fn signed_by(&self, issuer: &str, name: &str, days: &str, extension: &str) {
         let file = |end: &str| format!("{name}.{end}");
-        std::fs::write(self.file(&file("ext")), format!("{extension}\n")).expect("written");
+        std::fs::write(self.file(&file("ext")), format!("{extension}\n")).expect("write file");
         self.openssl(&[
             "req",
             "-newkey",
@@ -95,17 +95,17 @@ impl Certificates {
         ]);
     }
 
-    /// The same key under a password.
+    /// Writes a copy of a key, encrypted with a password.
     pub(crate) fn encrypt(&self, key: &str, out: &str) {
         self.openssl(&["pkey", "-in", key, "-aes256", "-passout", "pass:secret", "-out", out]);
     }
 
-    /// Replaces `good` by one that signs itself, with a key of another type.
+    /// Replaces `good` with a self-signed certificate that has a key of another type.
     pub(crate) fn good_with_key(&self, kind: &str) {
-        let words = format!(
+        let args = format!(
             "req -x509 -newkey {kind} -nodes -keyout good.key -out good.pem -subj /CN=good"
         );
-        self.openssl(&words.split(' ').collect::<Vec<_>>());
+        self.openssl(&args.split(' ').collect::<Vec<_>>());
     }
 
     fn openssl(&self, args: &[&str]) {

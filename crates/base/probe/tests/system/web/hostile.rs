@@ -6,18 +6,18 @@ use std::thread::{self, JoinHandle};
 
 use crate::web::get;
 
-/// Serves one connection with what `talk` does after the request was read.
-fn serve(talk: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddr, JoinHandle<()>) {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a socket");
-    let to = listener.local_addr().expect("an address");
+/// Accepts one connection, reads the request and calls `respond`.
+fn serve(respond: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddr, JoinHandle<()>) {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("bind socket");
+    let to = listener.local_addr().expect("socket address");
     let server = thread::spawn(move || {
-        let (mut stream, _) = listener.accept().expect("a connection");
+        let (mut stream, _) = listener.accept().expect("accept connection");
         let (mut request, mut byte) = (Vec::new(), [0]);
         while !request.ends_with(b"\r\n\r\n") {
-            assert_eq!(stream.read(&mut byte).expect("a request"), 1, "the request is cut off");
+            assert_eq!(stream.read(&mut byte).expect("read request"), 1, "the request is cut off");
             request.push(byte[0]);
         }
-        talk(stream);
+        respond(stream);
     });
     (to, server)
 }
@@ -28,117 +28,117 @@ fn linger(mut stream: TcpStream) {
 }
 
 #[test]
-fn an_answer_that_is_complete_ends_on_an_open_connection() {
+fn complete_response_succeeds_while_connection_stays_open() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello").expect("sent");
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello").expect("send");
         linger(stream);
     });
-    assert_eq!(get(to, "/").regex("^hello$").says(), "HTTP 200, 5 bytes");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").regex("^hello$").result_text(), "HTTP 200, 5 bytes");
+    server.join().expect("join server");
 }
 
 #[test]
-fn portions_of_an_answer_are_put_together() {
+fn split_response_is_reassembled() {
     let (to, server) = serve(|mut stream| {
         stream.set_nodelay(true).expect("no delay");
         for part in ["HTTP/1.", "1 200 OK\r\nContent-Le", "ngth: 10\r\n\r\nhel", "lowor", "ld"] {
-            stream.write_all(part.as_bytes()).expect("sent");
+            stream.write_all(part.as_bytes()).expect("send");
             thread::sleep(std::time::Duration::from_millis(5));
         }
         linger(stream);
     });
-    assert_eq!(get(to, "/").regex("^helloworld$").says(), "HTTP 200, 10 bytes");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").regex("^helloworld$").result_text(), "HTTP 200, 10 bytes");
+    server.join().expect("join server");
 }
 
-/// Who sends the first FIN is left with TIME_WAIT.
+/// The side that sends the first FIN enters TIME_WAIT.
 #[test]
 fn a_probe_from_a_fixed_port_does_not_close_first() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("sent");
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("send");
         let end = stream.read(&mut [0]).map_err(|error| error.kind());
         assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
     });
-    let mut look = get(to, "/");
-    // Any that is free.
-    look.http.target.bind_port = Some(0);
-    assert_eq!(look.says(), "HTTP 200, 0 bytes");
-    server.join().expect("the server");
+    let mut probe = get(to, "/");
+    // Any free port.
+    probe.http.target.bind_port = Some(0);
+    assert_eq!(probe.result_text(), "HTTP 200, 0 bytes");
+    server.join().expect("join server");
 }
 
 #[test]
-fn silence() {
+fn silent_server_times_out() {
     let (to, server) = serve(linger);
-    assert_eq!(get(to, "/").within(200).says(), "no response within 0.2 s");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").within(200).result_text(), "no response within 0.2 s");
+    server.join().expect("join server");
 }
 
 #[test]
-fn an_answer_without_a_length_ends_with_the_connection() {
+fn response_without_length_ends_with_the_connection() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nhello").expect("sent");
-        stream.shutdown(Shutdown::Write).expect("an end");
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nhello").expect("send");
+        stream.shutdown(Shutdown::Write).expect("shut down");
         linger(stream);
     });
-    assert_eq!(get(to, "/").says(), "HTTP 200, 5 bytes");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").result_text(), "HTTP 200, 5 bytes");
+    server.join().expect("join server");
 }
 
 #[test]
-fn chunks_that_are_only_announced_are_not_missed_with_http_1_0() {
+fn unchunked_body_announced_as_chunked_is_accepted_with_http_1_0() {
     for (body, page) in [("{}", "{}"), ("fine", "fine"), ("2;x\r\nUP\r\n0\r\n\r\n", "UP")] {
         let (to, server) = serve(move |mut stream| {
-            let answer = format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
-            stream.write_all(answer.as_bytes()).expect("sent");
+            let response = format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).expect("send");
         });
-        let says = get(to, "/").regex(&format!("^\\Q{page}\\E$")).says();
-        assert_eq!(says, format!("HTTP 200, {} bytes", page.len()));
-        server.join().expect("the server");
+        let result_text = get(to, "/").regex(&format!("^\\Q{page}\\E$")).result_text();
+        assert_eq!(result_text, format!("HTTP 200, {} bytes", page.len()));
+        server.join().expect("join server");
     }
 }
 
 #[test]
-fn a_reset_is_told() {
+fn connection_reset_is_reported() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.0 200 OK\r\nX: ").expect("sent");
-        // Without delay and with nothing left to send, closing is a reset.
+        stream.write_all(b"HTTP/1.0 200 OK\r\nX: ").expect("send");
+        // With a linger time of zero, closing sends a reset.
         socket2::SockRef::from(&stream)
             .set_linger(Some(std::time::Duration::ZERO))
-            .expect("an option");
+            .expect("set socket option");
     });
-    let says = get(to, "/").says();
-    assert_eq!(says, "connection reset");
-    server.join().expect("the server");
+    let result_text = get(to, "/").result_text();
+    assert_eq!(result_text, "connection reset");
+    server.join().expect("join server");
 }
 
 #[test]
-fn another_protocol_is_quoted() {
+fn other_protocol_is_reported_as_not_http() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"220 mail.example ESMTP\r\n").expect("sent");
+        stream.write_all(b"220 mail.example ESMTP\r\n").expect("send");
         linger(stream);
     });
-    assert_eq!(get(to, "/").says(), "not HTTP");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").result_text(), "not HTTP");
+    server.join().expect("join server");
 }
 
 #[test]
-fn an_unwanted_status_is_not_read_further() {
+fn unexpected_status_fails_without_reading_the_body() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.0 503 Busy\r\n\r\n").expect("sent");
+        stream.write_all(b"HTTP/1.0 503 Busy\r\n\r\n").expect("send");
         linger(stream);
     });
-    assert_eq!(get(to, "/").says(), "HTTP 503, expected 200-299");
-    server.join().expect("the server");
+    assert_eq!(get(to, "/").result_text(), "HTTP 503, expected 200-299");
+    server.join().expect("join server");
 }
 
 #[test]
-fn an_expression_that_cannot_be_used_is_our_own_fault() {
+fn unusable_regex_is_a_local_failure() {
     let (to, server) = serve(|mut stream| {
-        stream.write_all(b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n").expect("sent");
+        stream.write_all(b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n").expect("send");
         linger(stream);
     });
-    let failure = get(to, "/").regex("(?R)").run().expect_err("it cannot be tried");
+    let failure = get(to, "/").regex("(?R)").run().expect_err("the regex is not supported");
     assert!(failure.cause.is_ours());
     assert_eq!(failure.cause.to_string(), "cannot evaluate the regex: recursion is not supported");
-    server.join().expect("the server");
+    server.join().expect("join server");
 }

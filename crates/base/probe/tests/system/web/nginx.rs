@@ -1,4 +1,4 @@
-//! Against nginx.
+//! Tests against nginx.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
@@ -23,18 +23,18 @@ const EXPIRED: u16 = 28444;
 const CLIENTS: u16 = 28445;
 
 impl Nginx {
-    /// On a loopback address that no other test process has; `tag` tells apart those of this one.
+    /// Starts nginx on a loopback address that is unique to this process and `tag`.
     fn start(tag: u32) -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("create directory");
         let certificates = Certificates::new();
         let address = Ipv4Addr::from(0x7f00_0000 | (std::process::id() * 8 + tag) & 0xff_ffff);
         let path = directory.path();
         let at = path.display();
-        std::fs::create_dir(path.join("www")).expect("a directory");
-        std::fs::write(path.join("www/page"), "<html>status: fine</html>\n").expect("a page");
-        std::fs::write(path.join("www/big"), vec![b'x'; 300_000]).expect("a page");
+        std::fs::create_dir(path.join("www")).expect("create directory");
+        std::fs::write(path.join("www/page"), "<html>status: fine</html>\n").expect("find page");
+        std::fs::write(path.join("www/big"), vec![b'x'; 300_000]).expect("find page");
         std::fs::write(path.join("www/page.shtml"), "<!--# echo var=\"host\" -->: fine\n")
-            .expect("a page");
+            .expect("find page");
         let file = |name: &str| certificates.file(name).display().to_string();
         let server = |port: u16, more: String| {
             format!(
@@ -67,7 +67,7 @@ impl Nginx {
             tls(EXPIRED, "expired", ""),
             tls(CLIENTS, "good", &clients),
         );
-        std::fs::write(path.join("nginx.conf"), text).expect("written");
+        std::fs::write(path.join("nginx.conf"), text).expect("write file");
         let child = Command::new("nginx")
             .args(["-c", &format!("{at}/nginx.conf"), "-p", &at.to_string()])
             .args(["-e", &format!("{at}/error.log")])
@@ -87,12 +87,12 @@ impl Nginx {
     }
 
     fn wait(&mut self) {
-        let began = Instant::now();
+        let started = Instant::now();
         while TcpStream::connect(self.at(CLIENTS)).is_err() {
             let log = std::fs::read_to_string(self.directory.path().join("error.log"));
             let log = log.unwrap_or_default();
-            assert!(self.child.try_wait().expect("a child").is_none(), "nginx ended: {log}");
-            assert!(began.elapsed() < Duration::from_secs(60), "nginx does not listen: {log}");
+            assert!(self.child.try_wait().expect("poll child").is_none(), "nginx ended: {log}");
+            assert!(started.elapsed() < Duration::from_secs(60), "nginx does not listen: {log}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -105,10 +105,10 @@ impl Drop for Nginx {
     }
 }
 
-/// A part of a digest that nothing here has.
+/// A quarter of a digest that matches no page.
 const WRONG: &str = "f3e5b0a1";
 
-/// What Debian's genhash prints.
+/// The output of Keepalived's genhash.
 fn keepalived_genhash(to: SocketAddr, args: &[&str]) -> String {
     let output = Command::new("genhash")
         .args(["-s", &to.ip().to_string(), "-p", &to.port().to_string()])
@@ -117,7 +117,7 @@ fn keepalived_genhash(to: SocketAddr, args: &[&str]) -> String {
         .unwrap_or_else(|error| {
             panic!("genhash is missing ({error}): `tools/deps test` installs keepalived")
         });
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("valid UTF-8")
 }
 
 fn our_genhash(to: SocketAddr, args: &[&str]) -> String {
@@ -127,41 +127,41 @@ fn our_genhash(to: SocketAddr, args: &[&str]) -> String {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let status = genhash(&args, &mut out, &mut err);
     assert_eq!((status, String::from_utf8_lossy(&err)), (0, "".into()), "{args:?}");
-    String::from_utf8(out).expect("text")
+    String::from_utf8(out).expect("valid UTF-8")
 }
 
 #[test]
-fn plain() {
+fn http_probes_report_status_and_body() {
     let nginx = Nginx::start(0);
     let to = nginx.at(PLAIN);
     for version in [Version::V10, Version::V10Close, Version::V11] {
         let get = |path: &str| get(to, path).version(version);
-        assert_eq!(get("/page").says(), "HTTP 200, 26 bytes");
-        assert_eq!(get("/page").regex("status: (fine|well)<").says(), "HTTP 200, 26 bytes");
-        assert_eq!(get("/page").regex("ill").says(), "no match for the regex in 26 bytes");
-        assert_eq!(get("/big").regex("x$").says(), "HTTP 200, 300,000 bytes");
-        assert_eq!(get("/empty").says(), "HTTP 204, 0 bytes");
-        assert_eq!(get("/broken").says(), "HTTP 503, expected 200-299");
-        assert_eq!(get("/moved").status(301, 302).says(), "HTTP 301, 169 bytes");
-        assert_eq!(get("/none").says(), "HTTP 404, expected 200-299");
-        assert_eq!(get("/cut").says(), "connection closed without a response");
-        // A page with server-side includes comes in chunks to those who speak HTTP/1.1.
+        assert_eq!(get("/page").result_text(), "HTTP 200, 26 bytes");
+        assert_eq!(get("/page").regex("status: (fine|well)<").result_text(), "HTTP 200, 26 bytes");
+        assert_eq!(get("/page").regex("ill").result_text(), "no match for the regex in 26 bytes");
+        assert_eq!(get("/big").regex("x$").result_text(), "HTTP 200, 300,000 bytes");
+        assert_eq!(get("/empty").result_text(), "HTTP 204, 0 bytes");
+        assert_eq!(get("/broken").result_text(), "HTTP 503, expected 200-299");
+        assert_eq!(get("/moved").status(301, 302).result_text(), "HTTP 301, 169 bytes");
+        assert_eq!(get("/none").result_text(), "HTTP 404, expected 200-299");
+        assert_eq!(get("/cut").result_text(), "connection closed without a response");
+        // A page with server-side includes is chunked for HTTP/1.1 clients.
         let named = get("/page.shtml").virtualhost("www.example.com");
-        assert_eq!(named.regex("^www.example.com: fine$").says(), "HTTP 200, 22 bytes");
+        assert_eq!(named.regex("^www.example.com: fine$").result_text(), "HTTP 200, 22 bytes");
     }
-    let refused = get((nginx.address, 1).into(), "/").run().expect_err("nobody is there");
+    let refused = get((nginx.address, 1).into(), "/").run().expect_err("the port is closed");
     let text = refused.to_string();
     assert!(
         text.starts_with(&format!("connection refused by {}:1 after ", nginx.address)),
         "{text}"
     );
-    let text = get(to, "/broken").run().expect_err("it is broken").to_string();
-    let place = format!("HTTP 503, expected 200-299, from {to} after ");
-    assert!(text.starts_with(&place) && text.ends_with(" ms"), "{text}");
+    let text = get(to, "/broken").run().expect_err("the status is 503").to_string();
+    let prefix = format!("HTTP 503, expected 200-299, from {to} after ");
+    assert!(text.starts_with(&prefix) && text.ends_with(" ms"), "{text}");
 }
 
 #[test]
-fn digests_are_those_of_keepalived_s_genhash() {
+fn digests_match_keepalived_genhash() {
     let nginx = Nginx::start(1);
     let (plain, tls) = (nginx.at(PLAIN), nginx.at(TLS));
     let host = ["-u", "/page.shtml", "-V", "www.example.com"];
@@ -180,60 +180,61 @@ fn digests_are_those_of_keepalived_s_genhash() {
     }
     let headers = |text: String| -> String {
         // The date changes, and so do the lines of its dump.
-        let ascii = text.split("HTML Buffer").nth(1).expect("a page");
+        let ascii = text.split("HTML Buffer").nth(1).expect("find page");
         ascii.split("Global").next().unwrap_or_default().to_owned()
     };
     let args = ["-u", "/page", "-v"];
     assert_eq!(headers(our_genhash(plain, &args)), headers(keepalived_genhash(plain, &args)));
 
     let digest = keepalived_genhash(plain, &["-u", "/page"]);
-    assert_eq!(get(plain, "/page").digest(&digest).says(), "HTTP 200, 26 bytes");
+    assert_eq!(get(plain, "/page").digest(&digest).result_text(), "HTTP 200, 26 bytes");
     let wrong = WRONG.repeat(4);
     assert_eq!(
-        get(plain, "/page").digest(&wrong).says(),
+        get(plain, "/page").digest(&wrong).result_text(),
         format!("digest {}, expected {wrong}", digest.trim())
     );
-    // What Keepalived's genhash prints for a page in chunks is in somebody's configuration.
+    // Existing configurations may contain Keepalived's digest of a chunked page.
     let chunked = [&host[..], &["-P", "1.1"]].concat();
     for digest in [keepalived_genhash(plain, &chunked), our_genhash(plain, &chunked)] {
         let get = get(plain, "/page.shtml").virtualhost("www.example.com");
-        assert_eq!(get.version(Version::V11).digest(&digest).says(), "HTTP 200, 22 bytes");
+        assert_eq!(get.version(Version::V11).digest(&digest).result_text(), "HTTP 200, 22 bytes");
     }
 }
 
 #[test]
-fn tls() {
+fn tls_probes_verify_and_present_certificates() {
     let nginx = Nginx::start(2);
     let file = |name: &str| nginx.certificates.file(name);
     let good = || get(nginx.at(TLS), "/page").tls();
-    assert_eq!(good().says(), "HTTP 200, 26 bytes");
-    assert_eq!(good().orderly().says(), "HTTP 200, 26 bytes");
-    assert_eq!(good().virtualhost("www.example.com").sni(None).says(), "HTTP 200, 26 bytes");
-    // Nobody looks at the certificate, unless told to.
+    assert_eq!(good().result_text(), "HTTP 200, 26 bytes");
+    assert_eq!(good().require_close_notify().result_text(), "HTTP 200, 26 bytes");
+    assert_eq!(good().virtualhost("www.example.com").sni(None).result_text(), "HTTP 200, 26 bytes");
+    // By default the certificate is not verified.
     let expired = || get(nginx.at(EXPIRED), "/page").tls();
-    assert_eq!(expired().says(), "HTTP 200, 26 bytes");
+    assert_eq!(expired().result_text(), "HTTP 200, 26 bytes");
     let verified = || good().virtualhost("www.example.com").verified_by(file("ca.pem"));
-    assert_eq!(verified().says(), "HTTP 200, 26 bytes");
-    assert_eq!(verified().virtualhost("www.example.com:443").says(), "HTTP 200, 26 bytes");
-    let says = verified().virtualhost("www.example.net").says();
+    assert_eq!(verified().result_text(), "HTTP 200, 26 bytes");
+    assert_eq!(verified().virtualhost("www.example.com:443").result_text(), "HTTP 200, 26 bytes");
+    let text = verified().virtualhost("www.example.net").result_text();
     assert!(
-        says.starts_with("TLS: invalid peer certificate: ") && says.contains("www.example.net"),
-        "{says}"
+        text.starts_with("TLS: invalid peer certificate: ") && text.contains("www.example.net"),
+        "{text}"
     );
-    let says = expired().virtualhost("www.example.com").verified_by(file("ca.pem")).says();
+    let text = expired().virtualhost("www.example.com").verified_by(file("ca.pem")).result_text();
     assert!(
-        says.starts_with("TLS: invalid peer certificate: ") && says.contains("xpired"),
-        "{says}"
+        text.starts_with("TLS: invalid peer certificate: ") && text.contains("xpired"),
+        "{text}"
     );
-    let says = good().virtualhost("www.example.com").verified_by(file("other-ca.pem")).says();
-    assert!(says.starts_with("TLS: invalid peer certificate: "), "{says}");
+    let text =
+        good().virtualhost("www.example.com").verified_by(file("other-ca.pem")).result_text();
+    assert!(text.starts_with("TLS: invalid peer certificate: "), "{text}");
 
-    let asked = || get(nginx.at(CLIENTS), "/page").tls();
-    assert_eq!(asked().says(), "HTTP 400, expected 200-299");
-    let shown = asked().certificate(file("client.pem"), file("client.key"));
-    assert_eq!(shown.says(), "HTTP 200, 26 bytes");
+    let mutual = || get(nginx.at(CLIENTS), "/page").tls();
+    assert_eq!(mutual().result_text(), "HTTP 400, expected 200-299");
+    let with_certificate = mutual().certificate(file("client.pem"), file("client.key"));
+    assert_eq!(with_certificate.result_text(), "HTTP 200, 26 bytes");
     // HTTP to a port that speaks TLS, and the reverse.
-    assert_eq!(get(nginx.at(TLS), "/page").says(), "HTTP 400, expected 200-299");
-    let says = get(nginx.at(PLAIN), "/page").tls().says();
-    assert!(says.starts_with("TLS: "), "{says}");
+    assert_eq!(get(nginx.at(TLS), "/page").result_text(), "HTTP 400, expected 200-299");
+    let text = get(nginx.at(PLAIN), "/page").tls().result_text();
+    assert!(text.starts_with("TLS: "), "{text}");
 }

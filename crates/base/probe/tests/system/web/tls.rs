@@ -17,84 +17,85 @@ use tokio_rustls::LazyConfigAcceptor;
 use crate::web::certificates::Certificates;
 use crate::web::{Get, Settings, get};
 
-/// Serves one connection and gives the name that was told in the handshake. `goodbye`: whether it
-/// sends close_notify.
+/// Serves one connection and returns the client's SNI.
 fn serve(
     certificates: &Certificates,
     versions: &'static [&'static rustls::SupportedProtocolVersion],
-    goodbye: bool,
+    sends_close_notify: bool,
 ) -> (SocketAddr, JoinHandle<Option<String>>) {
-    serve_with(certificates, versions, goodbye, || {})
+    serve_with(certificates, versions, sends_close_notify, || {})
 }
 
-/// The same, with a pause after the hello.
+/// Like [`serve`], and calls `pause` after the ClientHello.
 fn serve_with(
     certificates: &Certificates,
     versions: &'static [&'static rustls::SupportedProtocolVersion],
-    goodbye: bool,
+    sends_close_notify: bool,
     pause: impl FnOnce() + Send + 'static,
 ) -> (SocketAddr, JoinHandle<Option<String>>) {
-    let end = if goodbye { End::Orderly } else { End::Closed };
+    let end = if sends_close_notify { End::CloseNotify } else { End::Closed };
     serve_until(certificates, versions, "HTTP/1.0 200 OK\r\n\r\nhello", end, pause)
 }
 
 /// How the server ends the connection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum End {
-    /// With close_notify.
-    Orderly,
-    /// The end of TCP without that of TLS.
+    CloseNotify,
+    /// FIN without close_notify.
     Closed,
-    /// A reset.
     Reset,
 }
 
-/// A `|` in the answer ends a record.
+/// A `|` in the response ends a record.
 fn serve_until(
     certificates: &Certificates,
     versions: &'static [&'static rustls::SupportedProtocolVersion],
-    answer: &'static str,
+    response: &'static str,
     end: End,
     pause: impl FnOnce() + Send + 'static,
 ) -> (SocketAddr, JoinHandle<Option<String>>) {
     let chain = CertificateDer::pem_file_iter(certificates.file("good.pem"))
-        .expect("a file")
+        .expect("open file")
         .collect::<Result<Vec<_>, _>>()
         .expect("certificates");
-    let key = PrivateKeyDer::from_pem_file(certificates.file("good.key")).expect("a key");
+    let key = PrivateKeyDer::from_pem_file(certificates.file("good.key")).expect("load key");
     let config = ServerConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(versions)
         .expect("versions")
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .expect("a certificate");
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let server = thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
-            let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a socket");
-            tell.send(listener.local_addr().expect("an address")).expect("heard");
-            let (tcp, _) = listener.accept().await.expect("a connection");
+        runtime.expect("build runtime").block_on(async {
+            let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("bind socket");
+            sender.send(listener.local_addr().expect("socket address")).expect("send to channel");
+            let (tcp, _) = listener.accept().await.expect("accept connection");
             let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp);
-            let hello = hello.await.expect("a hello");
+            let hello = hello.await.expect("receive ClientHello");
             let name = hello.client_hello().server_name().map(str::to_owned);
             pause();
             let Ok(mut stream) = hello.into_stream(Arc::new(config)).await else { return name };
             let (mut request, mut byte) = (Vec::new(), [0]);
             while !request.ends_with(b"\r\n\r\n") {
-                assert_eq!(stream.read(&mut byte).await.expect("a request"), 1, "it is cut off");
+                assert_eq!(
+                    stream.read(&mut byte).await.expect("read request"),
+                    1,
+                    "the request is truncated"
+                );
                 request.push(byte[0]);
             }
-            for record in answer.split('|') {
-                stream.write_all(record.as_bytes()).await.expect("sent");
+            for record in response.split('|') {
+                stream.write_all(record.as_bytes()).await.expect("send");
             }
-            stream.flush().await.expect("sent");
+            stream.flush().await.expect("send");
             match end {
-                End::Orderly => stream.shutdown().await.expect("a good-bye"),
-                End::Closed => stream.get_mut().0.shutdown().await.expect("an end"),
+                End::CloseNotify => stream.shutdown().await.expect("send close_notify"),
+                End::Closed => stream.get_mut().0.shutdown().await.expect("shut down"),
                 End::Reset => {
                     let socket = socket2::SockRef::from(&*stream.get_mut().0);
-                    socket.set_linger(Some(Duration::ZERO)).expect("an option");
+                    socket.set_linger(Some(Duration::ZERO)).expect("set socket option");
                     return name;
                 }
             }
@@ -102,210 +103,211 @@ fn serve_until(
             name
         })
     });
-    (told.recv().expect("an address"), server)
+    (receiver.recv().expect("socket address"), server)
 }
 
-const BOTH: &[&rustls::SupportedProtocolVersion] = &[&TLS12, &TLS13];
+const ALL_VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&TLS12, &TLS13];
 
-const OLD: &[&rustls::SupportedProtocolVersion] = &[&TLS12];
+const TLS12_ONLY: &[&rustls::SupportedProtocolVersion] = &[&TLS12];
 
-/// What the check says, and the name that the server was told.
-fn meeting(
+/// The probe's result, and the SNI that the server received.
+fn run_probe(
     certificates: &Certificates,
     adjust: impl FnOnce(Get) -> Get,
 ) -> (String, Option<String>) {
-    let (to, server) = serve(certificates, BOTH, true);
-    let says = adjust(get(to, "/").tls()).says();
-    (says, server.join().expect("the server"))
+    let (to, server) = serve(certificates, ALL_VERSIONS, true);
+    let result_text = adjust(get(to, "/").tls()).result_text();
+    (result_text, server.join().expect("join server"))
 }
 
-// As Keepalived 2.2.7.
+// As in Keepalived 2.2.7.
 #[test]
 fn headers_in_a_record_of_their_own_are_not_searched() {
     let certificates = Certificates::new();
-    let apart = "HTTP/1.0 200 OK\r\nCache-Control: stale-if-error=5\r\n\r\n|busy";
-    for (answer, regex, negate, says) in [
-        (apart, "OK", false, "no match for the regex in 4 bytes"),
-        (apart, "error", true, "HTTP 200, 4 bytes"),
-        (apart, "^busy$", false, "HTTP 200, 4 bytes"),
+    let separate = "HTTP/1.0 200 OK\r\nCache-Control: stale-if-error=5\r\n\r\n|busy";
+    for (response, regex, negate, result_text) in [
+        (separate, "OK", false, "no match for the regex in 4 bytes"),
+        (separate, "error", true, "HTTP 200, 4 bytes"),
+        (separate, "^busy$", false, "HTTP 200, 4 bytes"),
         ("HTTP/1.0 200 OK\r\n|\r\nbu|sy", "OK", false, "HTTP 200, 4 bytes"),
     ] {
-        let (to, server) = serve_until(&certificates, BOTH, answer, End::Orderly, || {});
+        let (to, server) =
+            serve_until(&certificates, ALL_VERSIONS, response, End::CloseNotify, || {});
         let mut check = get(to, "/").tls().regex(regex);
         check.page().negate = negate;
-        assert_eq!(check.says(), says, "/{regex}/ in {answer:?}");
-        server.join().expect("the server");
+        assert_eq!(check.result_text(), result_text, "/{regex}/ in {response:?}");
+        server.join().expect("join server");
     }
 }
 
 #[test]
-fn the_name_is_told_only_if_asked_for() {
+fn sni_is_sent_only_if_enabled() {
     let certificates = Certificates::new();
-    let fine = "HTTP 200, 5 bytes".to_owned();
+    let success = "HTTP 200, 5 bytes".to_owned();
     let name = |text: &str| Some(text.to_owned());
-    let meeting = |adjust: fn(Get) -> Get| meeting(&certificates, adjust);
-    assert_eq!(meeting(|get| get), (fine.clone(), None));
-    assert_eq!(meeting(|get| get.virtualhost("www.example.com")), (fine.clone(), None));
+    let run_probe = |adjust: fn(Get) -> Get| run_probe(&certificates, adjust);
+    assert_eq!(run_probe(|get| get), (success.clone(), None));
+    assert_eq!(run_probe(|get| get.virtualhost("www.example.com")), (success.clone(), None));
     assert_eq!(
-        meeting(|get| get.virtualhost("www.example.com").sni(None)),
-        (fine.clone(), name("www.example.com"))
+        run_probe(|get| get.virtualhost("www.example.com").sni(None)),
+        (success.clone(), name("www.example.com"))
     );
     assert_eq!(
-        meeting(|get| get.virtualhost("www.example.com:8443").sni(Some("sni.example"))),
-        (fine.clone(), name("sni.example"))
+        run_probe(|get| get.virtualhost("www.example.com:8443").sni(Some("sni.example"))),
+        (success.clone(), name("sni.example"))
     );
-    // No name is known, or it is none that TLS could tell.
-    assert_eq!(meeting(|get| get.sni(None)), (fine.clone(), None));
-    assert_eq!(meeting(|get| get.virtualhost("not a name").sni(None)), (fine, None));
+    // There is no name, or it is not valid for SNI.
+    assert_eq!(run_probe(|get| get.sni(None)), (success.clone(), None));
+    assert_eq!(run_probe(|get| get.virtualhost("not a name").sni(None)), (success, None));
 }
 
 #[test]
 fn the_address_is_verified_if_there_is_no_name() {
     let certificates = Certificates::new();
     let ca = certificates.file("ca.pem");
-    let (says, _) = meeting(&certificates, |get| get.verified_by(ca));
-    assert_eq!(says, "HTTP 200, 5 bytes");
+    let (result_text, _) = run_probe(&certificates, |get| get.verified_by(ca));
+    assert_eq!(result_text, "HTTP 200, 5 bytes");
 }
 
-/// Where the test within the next one finds its certificates.
-const CERTIFICATES: &str = "CERTIFICATES_OF_THE_TEST";
+/// The environment variable that passes the directory of the certificates to the child process.
+const CERTIFICATES: &str = "TEST_CERTIFICATES";
 
 #[test]
-fn the_system_s_authorities_are_trusted_if_no_others_are_given() {
+fn system_cas_are_trusted_without_a_ca_file() {
     let certificates = Certificates::new();
-    let verdict = |authorities: &str| {
-        let output = std::process::Command::new(std::env::current_exe().expect("ourselves"))
-            .args(["--exact", "--ignored", "--nocapture", "web::tls::within_the_system"])
-            .env("SSL_CERT_FILE", certificates.file(authorities))
-            .env_remove("SSL_CERT_DIR")
-            .env(CERTIFICATES, certificates.file(""))
-            .output()
-            .expect("a process");
+    let result = |ca_file: &str| {
+        let output =
+            std::process::Command::new(std::env::current_exe().expect("path of the test binary"))
+                .args(["--exact", "--ignored", "--nocapture", "web::tls::probe_with_system_cas"])
+                .env("SSL_CERT_FILE", certificates.file(ca_file))
+                .env_remove("SSL_CERT_DIR")
+                .env(CERTIFICATES, certificates.file(""))
+                .output()
+                .expect("a process");
         let out = String::from_utf8_lossy(&output.stdout).into_owned();
         out.lines().find_map(|line| Some(line.split_once("VERDICT ")?.1.to_owned())).expect(&out)
     };
-    assert_eq!(verdict("ca.pem"), "HTTP 200, 5 bytes");
-    assert_eq!(verdict("other-ca.pem"), "TLS: invalid peer certificate: UnknownIssuer");
+    assert_eq!(result("ca.pem"), "HTTP 200, 5 bytes");
+    assert_eq!(result("other-ca.pem"), "TLS: invalid peer certificate: UnknownIssuer");
     assert_eq!(
-        verdict("none.pem"),
+        result("none.pem"),
         "TLS: no CA certificates are installed, and no `ca` is configured"
     );
 }
 
 #[test]
-#[ignore = "the test above runs it, with other authorities of the system"]
-fn within_the_system() {
+#[ignore = "the test above runs it with different system CAs"]
+fn probe_with_system_cas() {
     let directory = std::env::var_os(CERTIFICATES).expect("certificates");
     let certificates = Certificates::at(directory.into());
-    let (to, server) = serve(&certificates, BOTH, true);
-    println!("VERDICT {}", get(to, "/").tls().verified().says());
-    // Without authorities nobody gets as far as the server.
+    let (to, server) = serve(&certificates, ALL_VERSIONS, true);
+    println!("VERDICT {}", get(to, "/").tls().verified().result_text());
+    // Do not join the server: without CAs it receives no ClientHello.
     drop(server);
 }
 
 #[test]
-fn versions() {
+fn tls_1_2_and_1_3_are_supported() {
     let certificates = Certificates::new();
     for versions in [&[&TLS12][..], &[&TLS13]] {
         let versions: &'static [_] = Box::leak(versions.to_vec().into_boxed_slice());
         let (to, server) = serve(&certificates, versions, true);
         let ca = certificates.file("ca.pem");
-        assert_eq!(get(to, "/").tls().verified_by(ca).says(), "HTTP 200, 5 bytes");
-        server.join().expect("the server");
+        assert_eq!(get(to, "/").tls().verified_by(ca).result_text(), "HTTP 200, 5 bytes");
+        server.join().expect("join server");
     }
 }
 
-/// A TLS 1.2 handshake takes two turns of the server's. What is sent for the second one has yet to
-/// be answered when the time is over.
+/// A TLS 1.2 handshake takes two round trips. The second one is still pending when the timeout expires.
 #[test]
-fn a_handshake_goes_on_after_this_process_stood_still() {
+fn handshake_continues_after_stall() {
     let certificates = Certificates::new();
     let limit = Duration::from_secs(2);
-    let (hello, mut heard) = tokio::sync::mpsc::unbounded_channel();
-    let (go_on, gone_on) = mpsc::channel();
+    let (hello, mut hello_received) = tokio::sync::mpsc::unbounded_channel();
+    let (resume, resumed) = mpsc::channel();
     let pause = move || {
-        hello.send(()).expect("heard");
-        gone_on.recv().expect("it goes on");
+        hello.send(()).expect("send to channel");
+        resumed.recv().expect("wait for resume");
     };
-    let (to, server) = serve_with(&certificates, OLD, true, pause);
+    let (to, server) = serve_with(&certificates, TLS12_ONLY, true, pause);
     let get = get(to, "/").tls().within(2_000);
-    let stand_still = async {
-        heard.recv().await.expect("a hello");
-        go_on.send(()).expect("the server waits");
+    let stall = async {
+        hello_received.recv().await.expect("receive ClientHello");
+        resume.send(()).expect("resume server");
         thread::sleep(2 * limit);
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let look = standfast_probe::http::run(&get.http, 0, &get.shared);
-    let both = async { tokio::join!(look, stand_still).0 };
-    let success = runtime.expect("a runtime").block_on(both).expect("a web server that is well");
+    let probe = standfast_probe::http::run(&get.http, 0, &get.shared);
+    let both = async { tokio::join!(probe, stall).0 };
+    let success = runtime.expect("build runtime").block_on(both).expect("the probe succeeds");
     assert_eq!(success.detail.to_string(), "HTTP 200, 5 bytes");
-    server.join().expect("the server");
+    server.join().expect("join server");
 }
 
 #[test]
-fn close_notify_is_insisted_on_only_if_asked_for() {
+fn close_notify_is_required_only_if_configured() {
     let certificates = Certificates::new();
-    for (goodbye, orderly, wanted) in [
+    for (sends_close_notify, requires_close_notify, expected) in [
         (true, true, "HTTP 200, 5 bytes"),
         (false, false, "HTTP 200, 5 bytes"),
         (false, true, "TLS: the connection was closed without close_notify"),
     ] {
-        let (to, server) = serve(&certificates, BOTH, goodbye);
+        let (to, server) = serve(&certificates, ALL_VERSIONS, sends_close_notify);
         let get = get(to, "/").tls();
-        let get = if orderly { get.orderly() } else { get };
-        assert_eq!(get.says(), wanted, "{goodbye} {orderly}");
-        server.join().expect("the server");
+        let get = if requires_close_notify { get.require_close_notify() } else { get };
+        assert_eq!(get.result_text(), expected, "{sends_close_notify} {requires_close_notify}");
+        server.join().expect("join server");
     }
 }
 
-/// As with Keepalived, for which any end of the session is the end of the page.
+/// As in Keepalived, any end of the session ends the page.
 #[test]
-fn a_reset_behind_a_page_is_its_end() {
+fn reset_after_body_ends_the_response() {
     let certificates = Certificates::new();
-    for (answer, orderly, wanted) in [
+    for (response, requires_close_notify, expected) in [
         ("HTTP/1.0 200 OK\r\n\r\nhello", false, "HTTP 200, 5 bytes"),
         ("HTTP/1.0 200 OK\r\nContent-Length: 5\r\n\r\nhello", false, "HTTP 200, 5 bytes"),
         ("HTTP/1.0 200 OK\r\nX: ", false, "connection reset"),
         ("HTTP/1.0 200 OK\r\n\r\nhello", true, "connection reset"),
     ] {
-        let (to, server) = serve_until(&certificates, BOTH, answer, End::Reset, || {});
+        let (to, server) = serve_until(&certificates, ALL_VERSIONS, response, End::Reset, || {});
         let get = get(to, "/").tls();
-        let get = if orderly { get.orderly() } else { get };
-        assert_eq!(get.says(), wanted, "{answer:?} {orderly}");
-        server.join().expect("the server");
+        let get = if requires_close_notify { get.require_close_notify() } else { get };
+        assert_eq!(get.result_text(), expected, "{response:?} {requires_close_notify}");
+        server.join().expect("join server");
     }
 }
 
 #[test]
-fn files_that_cannot_be_used_are_our_own_fault() {
+fn unusable_files_are_a_local_failure() {
     let certificates = Certificates::new();
     certificates.encrypt("client.key", "secret.key");
     let file = |name: &str| certificates.file(name);
-    let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a socket");
-    let to = listener.local_addr().expect("an address");
-    let place = |name: &str| file(name).display().to_string();
-    for (get, wanted) in [
+    let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("bind socket");
+    let to = listener.local_addr().expect("socket address");
+    let path = |name: &str| file(name).display().to_string();
+    for (get, expected) in [
         (
             get(to, "/").tls().verified_by(file("none.pem")),
             format!(
                 "TLS: cannot read {}: No such file or directory (os error 2)",
-                place("none.pem")
+                path("none.pem")
             ),
         ),
         (
             get(to, "/").tls().verified_by(file("client.ext")),
-            format!("TLS: '{}' contains no PEM certificate", place("client.ext")),
+            format!("TLS: '{}' contains no PEM certificate", path("client.ext")),
         ),
         (
             get(to, "/").tls().certificate(file("client.pem"), file("client.ext")),
-            format!("TLS: the key in {}: no private key in PEM format", place("client.ext")),
+            format!("TLS: the key in {}: no private key in PEM format", path("client.ext")),
         ),
         (
             get(to, "/").tls().certificate(file("client.pem"), file("secret.key")),
             format!(
                 "TLS: the key in {}: it is encrypted, and no `password` is set; `openssl pkey \
                  -in OLD -out NEW` decrypts it",
-                place("secret.key")
+                path("secret.key")
             ),
         ),
         (
@@ -313,22 +315,22 @@ fn files_that_cannot_be_used_are_our_own_fault() {
             "TLS: cannot verify a certificate for the name not a name".to_owned(),
         ),
     ] {
-        let failure = get.run().expect_err("it cannot be used");
-        assert_eq!(failure.cause.to_string(), wanted);
+        let failure = get.run().expect_err("the settings are unusable");
+        assert_eq!(failure.cause.to_string(), expected);
         assert!(failure.cause.is_ours(), "{failure}");
     }
 }
 
-/// Windows Server 2012 and old versions of Java, for example. Keepalived speaks with them.
+/// Windows Server 2012 and old versions of Java, for example. Keepalived can check them.
 #[test]
-fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
+fn unsupported_version_or_cipher_is_a_local_failure() {
     let certificates = Certificates::new();
-    for (options, wanted) in [
+    for (options, expected) in [
         ("-tls1_2 -cipher ECDHE-ECDSA-AES256-SHA384", Some("TLS 1.2")),
         ("-tls1 -cipher ECDHE-ECDSA-AES128-SHA:@SECLEVEL=0", Some("TLS 1.0")),
-        // It speaks with us, but wants a certificate.
+        // The server supports our ciphers, but requires a client certificate.
         ("-tls1_2 -Verify 1 -verify_return_error", None),
-        // The same, and it would choose CBC if it could.
+        // The same server, with a preference for CBC.
         (
             "-tls1_2 -Verify 1 -verify_return_error -serverpref \
              -cipher ECDHE-ECDSA-AES256-SHA384:ECDHE-ECDSA-AES256-GCM-SHA384",
@@ -336,10 +338,11 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
         ),
     ] {
         let server = OpenSsl::start(&certificates, &format!("-www {options}"));
-        let failure = get(server.address, "/").tls().run().expect_err("it cannot be judged");
+        let failure =
+            get(server.address, "/").tls().run().expect_err("the server cannot be checked");
         let text = failure.cause.to_string();
-        assert_eq!(failure.cause.is_lasting(), wanted.is_some(), "{options}: {text}");
-        if let Some(version) = wanted {
+        assert_eq!(failure.cause.is_lasting(), expected.is_some(), "{options}: {text}");
+        if let Some(version) = expected {
             let start =
                 format!("TLS: the server selected {version} with TLS_ECDHE_ECDSA_WITH_AES_");
             assert!(text.starts_with(&start), "{options}: {text}");
@@ -348,7 +351,7 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
 }
 
 #[test]
-fn such_a_server_may_warn_that_it_does_not_know_the_name() {
+fn outdated_server_is_detected_after_unrecognized_name_warning() {
     let certificates = Certificates::new();
     let options = format!(
         "-www -tls1_2 -cipher ECDHE-ECDSA-AES256-SHA384 -servername another.example -cert2 {} -key2 {}",
@@ -357,7 +360,7 @@ fn such_a_server_may_warn_that_it_does_not_know_the_name() {
     );
     let server = OpenSsl::start(&certificates, &options);
     let page = get(server.address, "/").tls().sni(Some("www.example.com"));
-    let failure = page.run().expect_err("it cannot be judged");
+    let failure = page.run().expect_err("the server cannot be checked");
     assert!(failure.cause.is_lasting(), "{failure}");
 }
 
@@ -366,60 +369,65 @@ fn a_server_may_have_a_key_of_the_type_rsa_pss() {
     let certificates = Certificates::new();
     certificates.good_with_key("rsa-pss");
     let server = OpenSsl::start(&certificates, "-www");
-    get(server.address, "/").tls().run().expect("it is fine");
+    get(server.address, "/").tls().run().expect("the probe succeeds");
     let older = OpenSsl::start(&certificates, "-www -tls1_2");
-    let failure = get(older.address, "/").tls().run().expect_err("it cannot be judged");
+    let failure = get(older.address, "/").tls().run().expect_err("the server cannot be checked");
     assert!(failure.cause.is_lasting(), "{}", failure.cause);
 }
 
-/// It would choose CBC if it could, but it speaks with us.
 #[test]
-fn a_bad_certificate_is_not_excused_by_what_else_the_server_speaks() {
+fn invalid_certificate_fails_even_if_server_prefers_cbc() {
     let certificates = Certificates::new();
     let ciphers = "ECDHE-ECDSA-AES256-SHA384:ECDHE-ECDSA-AES256-GCM-SHA384";
     let server = OpenSsl::start(&certificates, &format!("-www -serverpref -cipher {ciphers}"));
     let page = get(server.address, "/").tls().virtualhost("another.example");
-    let failure = page.verified_by(certificates.file("ca.pem")).run().expect_err("another name");
+    let failure =
+        page.verified_by(certificates.file("ca.pem")).run().expect_err("the name does not match");
     assert!(!failure.cause.is_ours(), "{failure}");
     assert!(failure.cause.to_string().starts_with("TLS: invalid peer certificate"), "{failure}");
 }
 
-/// As IIS and Apache do with TLS 1.2, to ask for a certificate that may well be optional.
+/// IIS and Apache renegotiate in TLS 1.2 to request a client certificate, which may be optional.
 #[test]
-fn a_server_that_renegotiates_is_not_to_blame() {
+fn failure_after_refused_renegotiation_is_local() {
     let certificates = Certificates::new();
     let server = OpenSsl::start(&certificates, "-www -tls1_2");
     let page = || get(server.address, "/reneg").tls().within(2_000);
-    page().run().expect("it goes on without, when we have closed our side");
-    // With a certificate the answer might have been another.
-    let failure = page().status(204, 204).run().expect_err("it cannot be judged");
+    page().run().expect("the server responds after our close_notify");
+    // With a certificate the response might have been different.
+    let failure = page().status(204, 204).run().expect_err("the server cannot be checked");
     assert!(failure.cause.is_lasting(), "{failure}");
     assert!(failure.cause.to_string().contains("a second handshake"), "{failure}");
     assert!(get(server.address, "/").tls().run().is_ok());
 }
 
-/// This one asks for a handshake, answers without it, and would give up at close_notify.
+/// This server requests a renegotiation, responds without it, and would abort at close_notify.
 #[test]
-fn an_answer_behind_a_renegotiation_counts_if_no_certificate_would_change_it() {
+fn status_after_renegotiation_counts_if_independent_of_client_certificate() {
     let certificates = Certificates::new();
-    let (fine, dead, unknown) = (Ok(()), Err(false), Err(true));
-    for (status, wanted) in
-        [(200, fine), (403, unknown), (404, dead), (500, unknown), (502, dead), (504, dead)]
-    {
+    let (success, server_failure, local_failure) = (Ok(()), Err(false), Err(true));
+    for (status, expected) in [
+        (200, success),
+        (403, local_failure),
+        (404, server_failure),
+        (500, local_failure),
+        (502, server_failure),
+        (504, server_failure),
+    ] {
         let mut server = OpenSsl::start(&certificates, "-tls1_2");
-        let (to, mut input) = (server.address, server.child.stdin.take().expect("its input"));
-        let look = thread::spawn(move || {
-            let verdict = get(to, "/").tls().within(10_000).run();
-            verdict.map(drop).map_err(|failure| failure.cause.is_lasting())
+        let (to, mut input) = (server.address, server.child.stdin.take().expect("stdin"));
+        let probe = thread::spawn(move || {
+            let result = get(to, "/").tls().within(10_000).run();
+            result.map(drop).map_err(|failure| failure.cause.is_lasting())
         });
         let mut lines = server.output.by_ref().lines().map_while(Result::ok);
         assert!(lines.any(|line| line.starts_with("GET /")));
-        input.write_all(b"r\n").expect("it takes orders");
+        input.write_all(b"r\n").expect("request renegotiation");
         assert!(lines.any(|line| line.starts_with("SSL_do_handshake")));
         thread::sleep(Duration::from_millis(200));
-        let answer = format!("HTTP/1.0 {status} X\r\nContent-Length: 0\r\n\r\n");
-        input.write_all(answer.as_bytes()).expect("it sends what it gets");
-        assert_eq!(look.join().expect("a verdict"), wanted, "{status}");
+        let response = format!("HTTP/1.0 {status} X\r\nContent-Length: 0\r\n\r\n");
+        input.write_all(response.as_bytes()).expect("send response");
+        assert_eq!(probe.join().expect("join probe"), expected, "{status}");
     }
 }
 
@@ -443,14 +451,14 @@ impl OpenSsl {
             .stdout(std::process::Stdio::piped())
             .stderr(std::process::Stdio::null())
             .spawn()
-            .expect("openssl is there");
-        let mut output = BufReader::new(child.stdout.take().expect("its output"));
+            .expect("run openssl");
+        let mut output = BufReader::new(child.stdout.take().expect("stdout"));
         let address = output
             .by_ref()
             .lines()
             .map_while(Result::ok)
             .find_map(|line| line.strip_prefix("ACCEPT ")?.parse().ok())
-            .expect("it says where it listens");
+            .expect("openssl prints its address");
         Self { child, address, output }
     }
 }
@@ -462,7 +470,7 @@ impl Drop for OpenSsl {
     }
 }
 
-/// Whether a server with the certificate `good` passes for `host`.
+/// Whether a server with the certificate `good` is accepted for `host`.
 fn is_trusted(certificates: &Certificates, ca: &str, host: &str) -> bool {
     let server = OpenSsl::start(certificates, "-www");
     get(server.address, "/")
@@ -474,27 +482,27 @@ fn is_trusted(certificates: &Certificates, ca: &str, host: &str) -> bool {
 }
 
 #[test]
-fn only_an_authority_vouches_for_others() {
+fn only_a_ca_can_sign_other_certificates() {
     let certificates = Certificates::new();
-    for (is_authority, word) in [(true, "TRUE"), (false, "FALSE")] {
+    for (is_ca, word) in [(true, "TRUE"), (false, "FALSE")] {
         certificates.signed_by("ca", "pinned", "30", &format!("basicConstraints=CA:{word}"));
         certificates.signed_by("pinned", "good", "30", "subjectAltName=DNS:other.example.com");
-        assert_eq!(is_trusted(&certificates, "pinned.pem", "other.example.com"), is_authority);
+        assert_eq!(is_trusted(&certificates, "pinned.pem", "other.example.com"), is_ca);
     }
 }
 
 #[test]
-fn the_file_of_authorities_may_hold_the_certificate_of_the_server() {
+fn ca_file_may_contain_the_server_certificate() {
     let certificates = Certificates::new();
     assert!(is_trusted(&certificates, "good.pem", "www.example.com"));
-    // `CA:TRUE` and only a common name, as `openssl req -x509` makes it.
+    // `CA:TRUE` and only a common name, as `openssl req -x509` creates it.
     certificates.good_with_key("ed25519");
     assert!(is_trusted(&certificates, "good.pem", "good"));
     assert!(!is_trusted(&certificates, "good.pem", "other"));
 }
 
 #[test]
-fn alternative_names_overrule_the_common_name() {
+fn alternative_names_override_the_common_name() {
     let certificates = Certificates::new();
     certificates.signed_by("ca", "good", "30", "subjectAltName=DNS:*.example.net");
     assert!(is_trusted(&certificates, "ca.pem", "www.example.net."));
@@ -502,7 +510,7 @@ fn alternative_names_overrule_the_common_name() {
 }
 
 #[test]
-fn an_alternative_name_that_is_no_text_overrules_the_common_name() {
+fn non_utf8_alternative_name_overrides_the_common_name() {
     let certificates = Certificates::new();
     certificates.signed_by("ca", "good", "30", "subjectAltName=DER:30:03:82:01:ff");
     assert!(!is_trusted(&certificates, "ca.pem", "www.example.com"));
@@ -518,30 +526,31 @@ fn a_wildcard_is_a_whole_label_before_two_others() {
 }
 
 #[test]
-fn an_authority_in_the_file_outlives_its_issuer() {
+fn trusted_ca_stays_valid_after_its_issuer_expires() {
     let certificates = Certificates::new();
     certificates.signed_by("ca", "old", "-1", "basicConstraints=CA:TRUE");
     certificates.signed_by("old", "new", "30", "basicConstraints=CA:TRUE");
     certificates.signed_by("new", "good", "30", "subjectAltName=DNS:www.example.com");
-    let both = ["old.pem", "new.pem"].map(|it| std::fs::read(certificates.file(it)).expect("read"));
-    std::fs::write(certificates.file("both.pem"), both.concat()).expect("written");
+    let both =
+        ["old.pem", "new.pem"].map(|it| std::fs::read(certificates.file(it)).expect("read file"));
+    std::fs::write(certificates.file("both.pem"), both.concat()).expect("write file");
     assert!(is_trusted(&certificates, "both.pem", "www.example.com"));
 }
 
 #[test]
-fn files_may_come_from_windows() {
+fn files_with_bom_and_crlf_are_accepted() {
     let certificates = Certificates::new();
-    let marked = |name| {
+    let with_bom_and_crlf = |name| {
         let file = certificates.file(name);
-        let text = std::fs::read_to_string(&file).expect("read").replace('\n', "\r\n");
-        std::fs::write(&file, format!("\u{feff}{text}")).expect("written");
+        let text = std::fs::read_to_string(&file).expect("read file").replace('\n', "\r\n");
+        std::fs::write(&file, format!("\u{feff}{text}")).expect("write file");
         Some(file)
     };
     let settings = Settings {
         verify: true,
-        ca: marked("ca.pem"),
-        certificate: marked("client.pem"),
-        key: marked("client.key"),
+        ca: with_bom_and_crlf("ca.pem"),
+        certificate: with_bom_and_crlf("client.pem"),
+        key: with_bom_and_crlf("client.key"),
         ..Settings::default()
     };
     assert_eq!(settings.objection().map(|it| it.to_string()), None);
