@@ -1,6 +1,6 @@
 //! The blocking client of the proxies' sockets ([`crate::proxy`]).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,7 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::drift::Item;
-use crate::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
+use crate::inputs::{ListContent, LoadedConfiguration};
 use crate::proxy::{
     LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus, RuntimeChange,
     ServedCertificate,
@@ -70,10 +69,9 @@ pub fn ask_each(request: &ProxyRequest, timeout: Duration) -> io::Result<Vec<(Pa
 
 fn timeout_of(request: &ProxyRequest) -> Duration {
     match request {
-        ProxyRequest::RuntimeChanges
-        | ProxyRequest::Contents
-        | ProxyRequest::Loaded
-        | ProxyRequest::Lists { .. } => COMPARISON_TIMEOUT,
+        ProxyRequest::RuntimeChanges | ProxyRequest::Loaded | ProxyRequest::Lists { .. } => {
+            COMPARISON_TIMEOUT
+        }
         ProxyRequest::Recent { .. } => RECENT_TIMEOUT,
         _ => TIMEOUT,
     }
@@ -178,24 +176,16 @@ pub fn certificates() -> Vec<ServedCertificate> {
     certificates.flatten().collect()
 }
 
-/// The files that all proxies have loaded.
-pub fn inputs() -> Vec<ProxyInputs> {
-    let answers = ask(&ProxyRequest::Inputs).unwrap_or_default().into_iter();
-    let inputs = answers.filter_map(|(_, reply)| match reply {
-        ProxyReply::Inputs(inputs) => Some(inputs),
-        _ => None,
-    });
-    inputs.collect()
-}
-
-/// What the proxies that are not stopping use now, by their pid.
-pub fn contents() -> HashMap<u32, Vec<Item>> {
-    let answers = ask(&ProxyRequest::Contents).unwrap_or_default().into_iter();
-    let contents = answers.filter_map(|(_, reply)| match reply {
-        ProxyReply::Contents { pid, items } => Some((pid, items?)),
-        _ => None,
-    });
-    contents.collect()
+/// The files that the proxies report as changed but not reloaded, sorted. Release 0.2.0 reports none.
+pub fn changed_files() -> Vec<String> {
+    let paths = |(mut connection, reply): (Connection, ProxyReply)| {
+        matches!(reply, ProxyReply::Comparing).then_some(())?;
+        connection.0.get_ref().set_read_timeout(Some(COMPARISON_TIMEOUT)).ok()?;
+        let Ok(ProxyReply::ChangedFiles(paths)) = connection.reply() else { return None };
+        Some(paths)
+    };
+    let replies = ask(&ProxyRequest::ChangedFiles).unwrap_or_default().into_iter();
+    replies.filter_map(paths).flatten().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The revocation lists that all proxies have in memory; none where nobody may ask.

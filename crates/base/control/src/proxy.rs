@@ -32,8 +32,8 @@ use serde::{Deserialize, Serialize};
 use crate::api::ApiRequest;
 use crate::balancing::ServerPattern;
 use crate::daemon::ConfigurationFile;
-use crate::drift::{Digest, DigestOptions, Item, ProxyDigests};
-use crate::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
+use crate::drift::{Digest, DigestOptions, ProxyDigests};
+use crate::inputs::{ListContent, LoadedConfiguration};
 use crate::overrides::{Effect, Override, ServerState, Target};
 use crate::overview::Weight;
 use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report};
@@ -119,8 +119,9 @@ pub enum ProxyRequest {
     Release,
     /// The configuration in force ([`ProxyReply::Configuration`]).
     Configuration,
-    /// The files that it has loaded, with their digests ([`ProxyReply::Inputs`]).
-    Inputs,
+    /// The files that were changed but not reloaded, in the proxy's own file system ([`ProxyReply::Comparing`], then
+    /// [`ProxyReply::ChangedFiles`]).
+    ChangedFiles,
     /// The digests of what it uses, for the comparison with other nodes ([`ProxyReply::Digests`]).
     Digests {
         /// How they are computed.
@@ -128,8 +129,6 @@ pub enum ProxyRequest {
         /// The totals whose items the client already has.
         known: Vec<Digest>,
     },
-    /// The digests of the files as it uses them now, with runtime changes ([`ProxyReply::Contents`]).
-    Contents,
     /// What it runs, for a comparison with other files ([`ProxyReply::Loaded`]).
     Loaded,
     /// The entries of maps and ACL files ([`ProxyReply::Lists`]).
@@ -228,17 +227,12 @@ pub enum ProxyReply {
     },
     /// To [`ProxyRequest::Configuration`].
     Configuration(ProxyConfiguration),
-    /// To [`ProxyRequest::Inputs`].
-    Inputs(ProxyInputs),
+    /// To [`ProxyRequest::ChangedFiles`] at once, so that the client can distinguish a slow disk from a hung proxy.
+    Comparing,
+    /// To [`ProxyRequest::ChangedFiles`]: their paths.
+    ChangedFiles(Vec<String>),
     /// To [`ProxyRequest::Digests`]; `None`: the proxy is stopping.
     Digests(Option<ProxyDigests>),
-    /// To [`ProxyRequest::Contents`].
-    Contents {
-        /// The process that serves.
-        pid: u32,
-        /// `None`: it is stopping.
-        items: Option<Vec<Item>>,
-    },
     /// To [`ProxyRequest::Loaded`].
     Loaded(Box<LoadedConfiguration>),
     /// To [`ProxyRequest::Lists`], in the same order. `None`: the proxy has no such list.

@@ -52,7 +52,7 @@ pub use proxy_core::{logger as log, state};
 pub use proxy_transport::tls::legacy::version as legacy_tls_library;
 pub use proxy_transport::{listen, netscaler, proxy_protocol};
 
-pub use crate::admin::{api, digests};
+pub use crate::admin::{api, changed_files};
 pub use crate::control_plane::new_process;
 pub use crate::running::{Running, Token, WARNINGS};
 pub use crate::runtime::run;

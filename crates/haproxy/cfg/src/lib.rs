@@ -41,7 +41,7 @@ use findings::source::{FileId, SourceMap, Span};
 use findings::{CodeInfo, Public, render};
 
 pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
-pub use files::environment::{Environment, Memory, System};
+pub use files::environment::{Environment, Memory, System, on_disk};
 pub use files::inputs;
 pub use files::lua_files::proxies as proxies_for_scripts;
 pub use files::lua_lists::call as lists_for_scripts;

@@ -451,13 +451,18 @@ fn all_certificates(
     Ok(list)
 }
 
+/// Whether an entry of a certificate directory has the name of a certificate.
+pub(crate) fn is_certificate_entry(entry: &Path) -> bool {
+    let extension = entry.extension().unwrap_or_default();
+    !is_hidden(entry) && !EXTRA_EXTENSIONS.iter().any(|it| extension == *it)
+}
+
 /// Whether an entry of a certificate directory is loaded.
 fn is_certificate(context: &Context<'_>, entry: &Path) -> bool {
     let extension = entry.extension().unwrap_or_default().to_string_lossy();
     let has_one = || context.environment.text(entry).is_ok_and(|it| x509::from_pem(&it).is_some());
-    !is_hidden(entry)
-        && !EXTRA_EXTENSIONS.contains(&extension.as_ref())
-        && context.environment.folder(entry).is_none()
+    is_certificate_entry(entry)
+        && !context.overlay.is_folder(entry)
         // A `.dh` file may contain only Diffie-Hellman parameters.
         && (extension != "dh" || has_one())
 }
@@ -624,7 +629,7 @@ fn validity_warning(
 
 /// Loads a `crt-list`. Each line has a file, options in brackets, and SNI filters.
 pub(crate) fn crt_list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certificate>, Fault> {
-    let _kind = context.overlay.reading(inputs::Kind::CertificateList);
+    let _kind = context.overlay.reading(inputs::Kind::CrtList);
     let text = context.environment.lines(word.text.as_ref());
     let text =
         text.map_err(|error| bad(word, format!("error opening file '{}' : {error}", word.text)))?;

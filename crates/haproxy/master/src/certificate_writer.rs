@@ -1,6 +1,7 @@
 //! Writes the certificates that a CA has issued. The serving process is unprivileged and may be in a chroot, so it
 //! sends them to a privileged process: the master, or its own child. That process writes only the files that the
-//! configuration names. It also binds [`dedicated`] sockets on the configured UDP addresses.
+//! configuration names. It also binds [`dedicated`] sockets on the configured UDP addresses, and finds
+//! [`changed_files`].
 //!
 //! ```text
 //!  proxy   (file, text) ───────►   master, or `standfast role files`
@@ -13,13 +14,15 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
+use manifest::Purpose;
 use process::ROLE_WORD;
 use process::child::{ChildHandle, parent_channel};
+use proxy_admin::changed_files;
 use proxy_admin::listen::dedicated::{self, Request};
 use serde::{Deserialize, Serialize};
 use sys::channel::{Channel, Incoming};
@@ -29,7 +32,7 @@ use sys::process::{Child, Command, Stdio};
 use sys::signals::{Signal, Signals};
 
 use super::journal::ProxyJournal;
-use super::messages::send;
+use super::messages::{MAX_BYTES, send};
 use super::start;
 use crate::options::Options;
 
@@ -46,6 +49,8 @@ const STOP_OLD_PROCESS: &str = ".";
 pub(super) const STATES: &[u8] = b"states";
 /// The prefix of a request for a dedicated socket. The response goes to the channel that the request carries.
 const SOCKET: &[u8] = b"\0\0socket";
+/// The message that carries the socket of a request for [`changed_files`].
+const CHANGED_FILES: &[u8] = b"\0\0changed-files";
 /// How long a serving thread waits for a dedicated socket, and how long requests pause after a timeout, in nanoseconds.
 const SOCKET_TIMEOUT: u64 = 2_000_000_000;
 /// Maximum number of messages that are read together.
@@ -58,6 +63,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct WritablePaths {
     /// The files that may be written.
     files: BTreeSet<PathBuf>,
+    /// The files and directories that may be compared with the manifest.
+    readable: BTreeSet<PathBuf>,
     /// The namespaces and addresses of UDP listeners.
     listeners: BTreeSet<(Option<String>, SocketAddr)>,
 }
@@ -87,12 +94,19 @@ impl WritablePaths {
                 }
             }
         }
-        Self { files: certificates.chain(accounts).cloned().collect(), listeners }
+        let loaded = config.inputs.manifest.entries().iter();
+        let readable =
+            loaded.filter(|it| it.counts_for(Purpose::NotReloaded)).map(|it| it.path.clone());
+        Self {
+            files: certificates.chain(accounts).cloned().collect(),
+            readable: readable.collect(),
+            listeners,
+        }
     }
 
     /// The permissions of a former worker, which may not write files.
     pub(super) fn without_files(&self) -> Self {
-        Self { files: BTreeSet::new(), listeners: self.listeners.clone() }
+        Self { listeners: self.listeners.clone(), ..Self::default() }
     }
 
     /// Whether the proxy may need dedicated sockets.
@@ -109,11 +123,19 @@ impl WritablePaths {
         Channel::from_fd(reply)?.send(SOCKET, &[dedicated::bind(&request)?.as_fd()])
     }
 
+    fn compare_files(&self, socket: OwnedFd) {
+        let readable = self.readable.clone();
+        changed_files::respond(socket, move |path| {
+            path.ancestors().take(2).any(|it| readable.contains(it))
+        });
+    }
+
     /// Also allows what another configuration names. Nothing is removed, because the worker may refuse that
     /// configuration and keep the previous one.
     pub(super) fn add(&mut self, config: &Config) {
         let mut other = Self::new(config);
         self.files.append(&mut other.files);
+        self.readable.append(&mut other.readable);
         self.listeners.append(&mut other.listeners);
     }
 
@@ -129,6 +151,10 @@ impl WritablePaths {
                 }
                 Ok(Incoming::Message { bytes, mut descriptors }) if bytes.starts_with(SOCKET) => {
                     let _ = descriptors.pop().map(|reply| self.bind(&bytes[SOCKET.len()..], reply));
+                    continue;
+                }
+                Ok(Incoming::Message { bytes, descriptors }) if bytes == CHANGED_FILES => {
+                    descriptors.into_iter().take(1).for_each(|socket| self.compare_files(socket));
                     continue;
                 }
                 Ok(Incoming::Message { bytes, .. }) => bytes,
@@ -196,8 +222,13 @@ pub(super) fn request_stop(channel: &Channel, pid: u32) -> io::Result<()> {
     send(channel, &bytes, &[])
 }
 
-/// Delegates binding the proxy's dedicated sockets to the process at the other end of this channel.
+/// Delegates binding dedicated sockets and finding changed files to the process at the other end of this channel.
 pub(super) fn delegate_sockets(channel: Channel) {
+    let channel = Arc::new(channel);
+    let for_files = Arc::clone(&channel);
+    changed_files::delegate(Box::new(move |socket| {
+        for_files.send(CHANGED_FILES, &[socket.as_fd()])
+    }));
     let paused_until = AtomicU64::new(0);
     dedicated::delegate(Box::new(move |request| request_socket(&channel, request, &paused_until)));
 }
@@ -267,7 +298,9 @@ impl WriterClient {
         let ChildHandle { process, channel, .. } =
             Channel::pair().and_then(|pair| ChildHandle::spawn(command, pair)).map_err(failed)?;
         let setup = postcard::to_stdvec(&(WritablePaths::new(config), options, has_journal));
-        send(&channel, &setup.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
+        // The paths of thousands of certificates do not fit into a message.
+        let setup = sys::memfd::sealed("haproxy-paths", &setup.map_err(|error| error.to_string())?);
+        send(&channel, b"setup", &[setup.map_err(failed)?.as_fd()]).map_err(failed)?;
         let events = channel.try_clone().map_err(failed)?;
         Ok((Self { channel: Mutex::new(channel), _child: Some(process) }, events))
     }
@@ -317,7 +350,9 @@ pub fn run() -> u8 {
         let (writable_paths, options, has_journal): (WritablePaths, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
-                Incoming::Message { bytes, .. } => {
+                Incoming::Message { mut descriptors, .. } => {
+                    let file = descriptors.pop().ok_or(io::ErrorKind::InvalidData)?;
+                    let bytes = sys::memfd::read_all(&file.into(), MAX_BYTES)?;
                     break postcard::from_bytes(&bytes).map_err(io::Error::other)?;
                 }
                 Incoming::Closed => return Ok(()),

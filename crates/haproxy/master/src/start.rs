@@ -379,8 +379,13 @@ fn start_single_process(
         is_root && config.global.uid.is_some() && old_processes(options).next().is_some();
     let needs_dedicated_sockets =
         config.global.uid.is_some() && WritablePaths::new(&config).has_listeners();
-    let needs_writer =
-        has_journal || stops_old_processes || needs_dedicated_sockets || !config.managed.is_empty();
+    let needs_file_reader =
+        tracking_socket.is_some() && proxy_admin::changed_files::needs_delegate(&config.global);
+    let needs_writer = has_journal
+        || stops_old_processes
+        || needs_dedicated_sockets
+        || needs_file_reader
+        || !config.managed.is_empty();
     let writer_client =
         needs_writer.then(|| WriterClient::start(&config, options, has_journal)).transpose();
     let writer_client = match writer_client {

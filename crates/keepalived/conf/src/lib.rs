@@ -33,4 +33,4 @@ pub mod tree;
 pub mod verdict;
 
 pub use load::{Loaded, Options, load, load_text};
-pub use preprocess::has_same_lines;
+pub use preprocess::digest_of_lines;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use inspect::terminal::Presentation;
+use manifest::Effect;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
@@ -161,22 +162,12 @@ pub(super) struct NewFile {
 /// What a change would do on a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Review {
+    /// Compared with the running configuration. A file that is kept differs only on disk.
     pub(super) files: BTreeMap<PathBuf, Effect>,
     /// The output of `standfast plan`.
     pub(super) plan: String,
     /// The output of `standfast plan --json`.
     pub(super) changes: Vec<serde_json::Value>,
-}
-
-/// What happens to a file, compared with the running configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Effect {
-    Added,
-    Changed,
-    Removed,
-    /// It already runs, or only differs on disk.
-    Kept,
 }
 
 /// The description of a version. Its number and id are the same on all nodes.

@@ -4,9 +4,10 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use inspect::terminal;
+use manifest::Effect;
 use serde::Serialize;
 
-use super::protocol::{Effect, Review};
+use super::protocol::Review;
 
 /// How a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -98,6 +98,8 @@ fn files((here, ours): (&Node, &Digests), (other, theirs): (&Node, &Digests)) ->
         let text = match pair {
             [Some(ours), Some(theirs)] if ours.matches(theirs) => continue,
             [Some(_), Some(_)] => name.to_owned(),
+            // A node lists its ACME certificate in a `crt` directory only after the next reload.
+            [Some(only), None] | [None, Some(only)] if only.digest.is_none() => continue,
             [None, _] => format!("{name} (only on {})", other.name),
             [_, None] => format!("{name} (only on {})", here.name),
         };

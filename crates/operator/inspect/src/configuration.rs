@@ -24,8 +24,7 @@ pub fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
     read_from(paths, &Texts::default(), scope)
 }
 
-/// Like [`read`], with the contents that `texts` keeps in place of those on disk. The files that a haproxy.cfg has read
-/// are listed by [`proxy_admin::inputs::inventory`].
+/// Like [`read`], with the contents that `texts` keeps in place of those on disk.
 pub(crate) fn read_from(
     paths: &[PathBuf],
     texts: &Texts,

@@ -1,13 +1,9 @@
 //! `standfast reload`: makes the daemon reload its configuration, and prints the result.
 
-use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
-use control::daemon::{History, Status, Verdict};
+use control::daemon::{History, Status, Verdict, list_of};
 use control::{Timestamp, proxies};
-use findings::render::whole;
-use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
 
 use crate::api::{Api, Error, Target};
@@ -89,28 +85,19 @@ fn failed_tracking(status: &Status) -> &'static str {
     }
 }
 
-/// A line for each file of a proxy that has changed since it was read. Who has edited it expects this command to put
-/// it in force too.
+/// A warning if files of a proxy were changed: the operator may expect this command to reload them too.
 fn waiting_for_the_proxy() -> String {
-    let proxies = proxies::configurations().unwrap_or_default();
-    let files: Vec<_> = proxies.iter().flat_map(|proxy| &proxy.files).collect();
-    // A relative path, or that of a pipe, would mean another file here.
-    let is_same_here = |path: &&str| path.starts_with('/') && Path::new(path).is_file();
-    let paths = files.iter().map(|it| it.path.as_str()).filter(is_same_here);
-    let has_changed = |path: &&str| {
-        let text =
-            sys::fsafe::read_text(Path::new(path)).ok().and_then(|it| String::from_utf8(it).ok());
-        let text = text.map(|text| whole::<HaProxy>(&text));
-        // A proxy that is ending may still have the former text.
-        text.is_some_and(|text| files.iter().all(|it| it.text != text))
+    let paths = proxies::changed_files();
+    let verb = match paths.len() {
+        0 => return String::new(),
+        1 => "has",
+        _ => "have",
     };
-    let line = |path| {
-        format!(
-            "! {path} has changed, but this command does not reload the proxy: run systemctl \
-             reload standfast-proxy (or haproxy)\n"
-        )
-    };
-    paths.collect::<BTreeSet<_>>().into_iter().filter(has_changed).map(line).collect()
+    format!(
+        "! {} {verb} changed, but this command does not reload the proxy: run systemctl reload \
+         standfast-proxy (or haproxy)\n",
+        list_of(&paths.iter().map(String::as_str).collect::<Vec<_>>())
+    )
 }
 
 #[cfg(test)]

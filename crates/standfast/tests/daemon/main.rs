@@ -7,6 +7,7 @@ mod access;
 mod anycast;
 mod api;
 mod balancer;
+mod changed_files;
 mod connections;
 mod crash;
 mod doctor;
@@ -59,6 +60,7 @@ fn main() -> ExitCode {
         ("anycast", anycast::TESTS),
         ("api", api::TESTS),
         ("balancer", balancer::TESTS),
+        ("changed_files", changed_files::TESTS),
         ("connections", connections::TESTS),
         ("crash", crash::TESTS),
         ("doctor", doctor::TESTS),

@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 
 use control::drift::{Digest, DigestOptions, Item, ItemKind, ProxyDigests};
 use findings::source::SourceMap;
-use haproxy_cfg::inputs::Kind;
 use haproxy_cfg::model::Config;
+use manifest::{Kind, Purpose};
 use proxy_core::state::Generation;
 use sample::pattern::Reference;
 use sample::pattern::file::{self, Layout};
@@ -105,7 +105,7 @@ pub(super) async fn contents(generation: &Generation) -> Vec<Item> {
 }
 
 /// The digests that a proxy may have for a file with this text, if it uses the file as `kind`.
-pub fn of_file(kind: ItemKind, text: &[u8]) -> Vec<Digest> {
+pub(super) fn of_file(kind: ItemKind, text: &[u8]) -> Vec<Digest> {
     let lines = sample::raw::hide(text);
     match kind {
         ItemKind::Certificate => vec![of_pem(text)],
@@ -180,7 +180,7 @@ fn add_line(hash: &mut Sha256, words: &[impl AsRef<str>]) {
 fn texts(config: &Config) -> Vec<(&Path, &str)> {
     // The sources also have the maps and other files for which there are findings.
     let is_configuration = |path: &Path| {
-        let input = config.inputs.files.get(&config.inputs.directory.join(path));
+        let input = config.inputs.manifest.get(&config.inputs.directory.join(path));
         input.is_none_or(|it| it.kind == Kind::Configuration)
     };
     let files = config.sources.files().filter(|(_, it)| is_configuration(it.path()));
@@ -189,14 +189,12 @@ fn texts(config: &Config) -> Vec<(&Path, &str)> {
 
 /// The files that are compared byte for byte.
 fn other_files(config: &Config) -> impl Iterator<Item = Item> {
-    let files = config.inputs.files.iter().filter(|(_, it)| {
-        matches!(it.kind, Kind::CertificateList | Kind::Page | Kind::Lua | Kind::Other)
-            && !it.is_directory
-    });
-    files.filter_map(|(path, it)| {
+    let entries = config.inputs.manifest.entries().iter();
+    entries.filter(|it| !it.directory && it.counts_for(Purpose::OtherNodes)).filter_map(|it| {
         // Nodes may run in different directories.
-        let name = path.strip_prefix(&config.inputs.directory).unwrap_or(path).to_string_lossy();
-        Some(item(ItemKind::File, name, Some(Digest::of(&it.digest?))))
+        let name = it.path.strip_prefix(&config.inputs.directory).unwrap_or(&it.path);
+        let digest = Digest::try_from(it.digest.as_ref()?.get(..16)?.to_owned()).ok()?;
+        Some(item(ItemKind::File, name.to_string_lossy(), Some(digest)))
     })
 }
 

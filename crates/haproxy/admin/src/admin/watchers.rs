@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use control::daemon::ConfigurationFile;
-use control::inputs::ProxyInputs;
 use control::proxy::{
     AddressAction, Backend, Frontend, Part, ProxyConfiguration, ProxyReply, ProxyRequest,
     ProxyStatus, Server, Traffic,
@@ -41,7 +40,7 @@ use super::api::revocation_lists;
 use super::journal::served_certificates;
 use super::stats::object::{Kind, Object, Selection, objects};
 use super::stats::view::HealthView;
-use super::{digests, overrides};
+use super::{changed_files, digests, overrides};
 use crate::running::{Notices, Running};
 use crate::{inputs, leaving};
 
@@ -293,22 +292,15 @@ async fn serve_client(client: &mut UnixStream, proxy: &dyn Running) -> io::Resul
                     Ok(ProxyRequest::Configuration) => {
                         Some(ProxyReply::Configuration(configuration(&proxy.generation())))
                     }
-                    Ok(ProxyRequest::Inputs) => {
-                        let files = inputs::inventory(&proxy.generation().config);
-                        Some(ProxyReply::Inputs(ProxyInputs { pid: std::process::id(), files }))
+                    Ok(ProxyRequest::ChangedFiles) => {
+                        writing.write_all(&encode(&ProxyReply::Comparing)?).await?;
+                        Some(ProxyReply::ChangedFiles(changed_files::find(proxy).await))
                     }
                     Ok(ProxyRequest::Digests { options, known }) => {
                         Some(ProxyReply::Digests(match process.stopping.load(Relaxed) {
                             true => None,
                             false => Some(digests::for_nodes(&proxy.generation(), &options, &known).await),
                         }))
-                    }
-                    Ok(ProxyRequest::Contents) => {
-                        let items = match process.stopping.load(Relaxed) {
-                            true => None,
-                            false => Some(digests::contents(&proxy.generation()).await),
-                        };
-                        Some(ProxyReply::Contents { pid: std::process::id(), items })
                     }
                     Ok(ProxyRequest::Certificates) => {
                         let ends = process.stopping.load(Relaxed);
@@ -384,11 +376,15 @@ async fn serve_client(client: &mut UnixStream, proxy: &dyn Running) -> io::Resul
             batch = next_batch => Some(ProxyReply::Requests(batch)),
         };
         if let Some(reply) = reply {
-            let mut line = serde_json::to_vec(&reply)?;
-            line.push(b'\n');
-            writing.write_all(&line).await?;
+            writing.write_all(&encode(&reply)?).await?;
         }
     }
+}
+
+fn encode(reply: &ProxyReply) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(reply)?;
+    line.push(b'\n');
+    Ok(line)
 }
 
 /// Applies an action to the clients of these addresses, here and in former workers.
@@ -422,17 +418,15 @@ async fn slow_reply(
     const PER_OBJECT: u64 = 8 << 10;
     let (generation, (sender, encoded)) = (proxy.generation(), tokio::sync::oneshot::channel());
     let objects: usize = generation.proxies.iter().map(|it| 1 + it.servers.len()).sum();
-    let encode = move || {
+    let compute = move || {
         let _memory = memory::reserve(objects as u64 * PER_OBJECT)
             .inspect_err(|error| log::warn!("cannot respond to a plan: {error}"))
             .map_err(io::Error::other)?;
-        io::Result::Ok(serde_json::to_vec(&reply(&generation))?)
+        encode(&reply(&generation))
     };
-    let work = move || drop(sender.send(encode()));
+    let work = move || drop(sender.send(compute()));
     std::thread::Builder::new().name("plan".to_owned()).spawn(work)?;
-    let mut line = encoded.await.map_err(io::Error::other)??;
-    line.push(b'\n');
-    Ok(line)
+    encoded.await.map_err(io::Error::other)?
 }
 
 /// Whether a part can serve now.

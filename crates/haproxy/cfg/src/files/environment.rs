@@ -150,7 +150,7 @@ impl Environment for System {
 }
 
 /// Converts a path to its on-disk bytes. Paths, like the words that name them, keep non-UTF-8 bytes escaped.
-fn on_disk(path: &Path) -> PathBuf {
+pub fn on_disk(path: &Path) -> PathBuf {
     OsStr::from_bytes(&raw::show(path.as_os_str().as_bytes())).into()
 }
 

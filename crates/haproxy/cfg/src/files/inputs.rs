@@ -1,68 +1,23 @@
-//! The inventory of a configuration: every file and directory that loading it has read or looked for. All reads pass
-//! through the overlay, which records them here, so a new keyword needs no code to be listed.
+//! Writes the manifest of a configuration. All reads pass through the overlay, which records them here, so a new keyword
+//! needs no code to be listed.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use findings::files::ReadError;
+pub(crate) use manifest::Kind;
+use manifest::{Entry, Manifest, Purpose};
 
-use crate::{Config, Environment, Memory, Options};
+use crate::{Config, Environment, Memory, Options, tls};
 
-/// A SHA-256 digest.
-pub type Digest = [u8; 32];
-
-/// What a file is used for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
-    /// haproxy.cfg, or one of its parts.
-    Configuration,
-    /// A map, or the patterns of an ACL.
-    Patterns,
-    /// A certificate, usually with its key, or its issuers.
-    Certificate,
-    /// A private key or another secret in its own file.
-    Key,
-    /// An OCSP response.
-    Ocsp,
-    /// `crt-list`
-    CertificateList,
-    /// `ca-file`, `crl-file`
-    Trust,
-    /// An error page or another response body.
-    Page,
-    /// A Lua script, or a file that it loads.
-    Lua,
-    /// Saved server states or counters.
-    State,
-    /// A file of the host, such as `/etc/resolv.conf` or the system's CAs.
-    System,
-    /// Any other file.
-    #[default]
-    Other,
-}
-
-/// A file or directory of the inventory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Input {
-    /// Its use. For a directory, that of its files.
-    pub kind: Kind,
-    /// Whether it is a directory. The files that were read from it are listed too.
-    pub is_directory: bool,
-    /// The digest of the content, or of the names in a directory. `None`: it is optional and was not there.
-    pub digest: Option<Digest>,
-    /// The running proxy produces it: an ACME certificate or account key, or saved state.
-    pub is_generated: bool,
-}
-
-/// The inventory of a configuration.
+/// What a configuration was loaded from.
 #[derive(Clone, Debug, Default)]
 pub struct Inputs {
     /// The base of relative paths.
     pub directory: PathBuf,
-    /// The files by absolute path. Symbolic links are not resolved.
-    pub files: BTreeMap<PathBuf, Input>,
+    pub manifest: Manifest,
     /// The paths of maps and ACL files, by their name in the runtime API.
     pub lists: BTreeMap<String, PathBuf>,
     /// The options that it was loaded with.
@@ -73,36 +28,51 @@ pub struct Inputs {
     pub(crate) environment: Memory,
 }
 
-/// The digest that a file or directory would have in the inventory if it were loaded now.
-pub fn current_digest(path: &Path, kind: Kind, environment: &dyn Environment) -> Option<Digest> {
-    match environment.read(path) {
-        Err(ReadError::Directory) => Some(directory_digest(&environment.folder(path)?, kind)),
-        content => content.ok().map(|it| sha256(&it)),
+/// The files that have appeared in the directories of a manifest, and that a reload would read.
+pub fn new_files(loaded: &Manifest, environment: &dyn Environment) -> Vec<Entry> {
+    let mut new = Vec::new();
+    let directories = loaded.entries().iter().filter(|it| it.directory);
+    for directory in directories.filter(|it| it.counts_for(Purpose::NotReloaded)) {
+        let is_read = |path: &PathBuf| match directory.kind {
+            Kind::Configuration => crate::is_read_from_folder(path),
+            Kind::Trust => tls::is_ca_entry(path),
+            _ => tls::is_certificate_entry(path),
+        };
+        let is_new = |path: &PathBuf| {
+            loaded.get(path).is_none() && directory.skipped.binary_search(path).is_err()
+        };
+        let paths = environment.folder(&directory.path).into_iter().flatten();
+        new.extend(
+            paths.filter(is_read).filter(is_new).map(|it| Entry::absent(it, directory.kind)),
+        );
     }
+    if !new.is_empty() {
+        // The proxy may have written a file under another path of the same directory.
+        let generated = loaded.entries().iter().filter(|it| it.generated);
+        let generated: Vec<_> = generated.map(|it| environment.real_path(&it.path)).collect();
+        new.retain(|it| !generated.contains(&environment.real_path(&it.path)));
+    }
+    new
 }
 
-pub fn sha256(content: &[u8]) -> Digest {
-    let mut bytes = Digest::default();
+pub fn sha256(content: &[u8]) -> [u8; 32] {
+    let mut bytes = [0; 32];
     bytes.copy_from_slice(digest(&SHA256, content).as_ref());
     bytes
 }
 
-/// Covers only the entries that would be loaded, so an editor's backup file changes nothing.
-fn directory_digest(entries: &[PathBuf], kind: Kind) -> Digest {
-    let is_loaded = |entry: &&PathBuf| match kind {
-        Kind::Configuration => crate::is_read_from_folder(entry),
-        Kind::Trust | Kind::System => crate::tls::is_ca_entry(entry),
-        _ => !crate::tls::is_hidden(entry),
-    };
-    let names = entries.iter().filter(is_loaded).filter_map(|it| it.file_name());
-    sha256(&names.map(std::ffi::OsStr::as_encoded_bytes).collect::<Vec<_>>().join(&0))
+/// A digest as the manifest has it.
+pub fn hex(digest: &[u8]) -> String {
+    let digits = digest.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// Builds the inventory while a configuration is loaded.
+/// Builds the manifest while a configuration is loaded.
 #[derive(Default)]
 pub(crate) struct Collector {
     kind: Cell<Kind>,
-    files: RefCell<BTreeMap<PathBuf, Input>>,
+    /// By the path that was read, which may be relative.
+    files: RefCell<BTreeMap<PathBuf, Entry>>,
     lists: RefCell<BTreeMap<String, PathBuf>>,
     environment: RefCell<Memory>,
 }
@@ -127,12 +97,12 @@ impl Collector {
         // The host's files are searched in several locations.
         let is_search = content.is_err() && self.kind.get() == Kind::System;
         if !is_search && *content != Err(ReadError::Directory) && path != Path::new("/dev/null") {
-            self.add(path, false, || content.as_deref().ok().map(sha256));
+            self.add(path, |it| it.digest = content.as_deref().ok().map(|it| hex(&sha256(it))));
         }
     }
 
     pub(crate) fn directory(&self, path: &Path, entries: &[PathBuf]) {
-        self.add(path, true, || Some(directory_digest(entries, self.kind.get())));
+        self.add(path, |it| (it.directory, it.skipped) = (true, entries.to_vec()));
     }
 
     /// Records an inherited variable.
@@ -154,28 +124,48 @@ impl Collector {
         self.lists.borrow_mut().entry(name.to_owned()).or_insert(path);
     }
 
-    fn add(&self, path: &Path, is_directory: bool, digest: impl FnOnce() -> Option<Digest>) {
+    fn add(&self, path: &Path, complete: impl FnOnce(&mut Entry)) {
         let (mut files, kind) = (self.files.borrow_mut(), self.kind.get());
         if !files.contains_key(path) {
-            let is_generated = kind == Kind::State;
-            files.insert(path.into(), Input { kind, is_directory, digest: digest(), is_generated });
+            complete(files.entry(path.into()).or_insert(Entry::absent(path.into(), kind)));
         }
     }
 
     /// `directory` is the base of relative paths.
-    pub(crate) fn finish(&self, config: &Config, directory: PathBuf) -> Inputs {
-        let mut files = self.files.take();
+    pub(crate) fn finish(
+        &self,
+        config: &Config,
+        directory: PathBuf,
+        outer: &dyn Environment,
+    ) -> Inputs {
+        // Collecting the components removes `.` and repeated slashes.
+        let absolute = |path: &PathBuf| directory.join(path).components().collect::<PathBuf>();
+        let lists = self.lists.take().into_iter().map(|(name, path)| (name, absolute(&path)));
+        let lists: BTreeMap<_, _> = lists.collect();
+        let maps = config.lists.iter().filter(|it| it.is_map);
+        let maps: BTreeSet<_> = maps.filter_map(|it| lists.get(it.file.as_deref()?)).collect();
         let certificates =
             config.managed.iter().map(|it| &it.file).chain(config.other_paths.keys());
-        for path in certificates.chain(config.acme_cas.iter().map(|it| &it.account_file)) {
-            files.entry(path.clone()).and_modify(|it| it.is_generated = true);
-        }
-        // Collecting the components removes `.` and repeated slashes.
-        let absolute = |path: PathBuf| directory.join(path).components().collect::<PathBuf>();
-        let files = files.into_iter().map(|(path, input)| (absolute(path), input)).collect();
-        let lists = self.lists.take().into_iter().map(|(name, path)| (name, absolute(path)));
-        let (lists, environment) = (lists.collect(), self.environment.take());
-        Inputs { lists, files, directory, environment, ..Inputs::default() }
+        let accounts = config.acme_cas.iter().map(|it| &it.account_file);
+        let written: BTreeSet<_> = certificates.chain(accounts).map(absolute).collect();
+        let is_system_ca =
+            |path: &Path| [path, &outer.real_path(path)].into_iter().any(tls::is_system_ca);
+        let files = self.files.take();
+        let entry = |found: &Entry| {
+            let path = absolute(&found.path);
+            let kind = match found.kind {
+                _ if maps.contains(&path) => Kind::Map,
+                Kind::Trust if is_system_ca(&path) => Kind::System,
+                kind => kind,
+            };
+            let skipped = found.skipped.iter().filter(|it| !files.contains_key(*it));
+            let skipped = skipped.map(absolute).collect();
+            let generated = kind == Kind::State || written.contains(&path);
+            Entry { path, kind, skipped, generated, digest: found.digest.clone(), ..*found }
+        };
+        let (manifest, environment) =
+            (files.values().map(entry).collect(), self.environment.take());
+        Inputs { directory, manifest, lists, environment, ..Inputs::default() }
     }
 }
 
@@ -196,44 +186,65 @@ listen a\n mode http\n bind :80\n load-server-state-from-file global\n errorfile
             .with("page", "HTTP/1.0 503 No\r\n\r\n")
     }
 
-    fn inventory(files: &Memory) -> BTreeMap<PathBuf, Input> {
+    fn manifest(files: &Memory) -> Manifest {
         let options = Options { directory: Some("/base".into()), ..Options::default() };
         let loaded = crate::load(&["/conf".into()], &options, files);
-        loaded.config.expect("the configuration is valid").inputs.files.clone()
+        loaded.config.expect("the configuration is valid").inputs.manifest.clone()
     }
 
     #[test]
     fn every_file_is_listed_with_its_kind() {
-        let all = inventory(&files());
-        let listed = all.iter().map(|(path, it)| {
-            (path.to_str().unwrap(), it.kind, it.digest.is_some(), it.is_generated)
-        });
+        let all = manifest(&files());
+        let listed = all
+            .entries()
+            .iter()
+            .map(|it| (it.path.to_str().unwrap(), it.kind, it.digest.is_some(), it.generated));
         let expected = [
-            ("/absent.map", Kind::Patterns, false, false),
+            ("/absent.map", Kind::Map, false, false),
             ("/base/page", Kind::Page, true, false),
             ("/case", Kind::Other, true, false),
-            ("/conf", Kind::Configuration, true, false),
+            ("/conf", Kind::Configuration, false, false),
             ("/conf/a.cfg", Kind::Configuration, true, false),
-            ("/deny.acl", Kind::Patterns, true, false),
+            ("/deny.acl", Kind::Acl, true, false),
             ("/state", Kind::State, true, true),
         ];
         assert_eq!(listed.collect::<Vec<_>>(), expected);
         // The test vector of FIPS 180-4.
-        assert_eq!(all[Path::new("/case")].digest.unwrap()[..4], [0xba, 0x78, 0x16, 0xbf]);
+        assert!(
+            all.get(Path::new("/case")).unwrap().digest.as_ref().unwrap().starts_with("ba7816bf")
+        );
     }
 
     #[test]
-    fn current_digest_differs_only_after_a_relevant_change() {
-        let loaded = inventory(&files());
-        let changed = |now: Memory| -> Vec<&str> {
-            let all = loaded.iter().filter(|(path, _)| !path.starts_with("/base"));
-            all.filter(|(path, it)| current_digest(path, it.kind, &now) != it.digest)
-                .map(|(path, _)| path.to_str().unwrap())
-                .collect()
-        };
-        assert!(changed(files().with("/conf/a.cfg~", "")).is_empty());
-        assert_eq!(changed(files().with("/conf/b.cfg", "")), ["/conf"]);
-        assert_eq!(changed(files().with("/absent.map", "")), ["/absent.map"]);
-        assert_eq!(changed(files().with("/deny.acl", "")), ["/deny.acl"]);
+    fn only_files_that_a_reload_would_read_are_new() {
+        let loaded = manifest(&files());
+        let now = files().with("/conf/a.cfg~", "").with("/conf/b.cfg", "");
+        assert_eq!(
+            new_files(&loaded, &now),
+            [Entry::absent("/conf/b.cfg".into(), Kind::Configuration)]
+        );
+    }
+
+    #[test]
+    fn files_that_the_proxy_writes_into_a_directory_are_not_new() {
+        let text = "acme LE\n directory https://ca.example/\n account-key /certs/account.pem
+frontend f\n mode http\n bind :80\n bind :443 ssl crt /certs/acme.pem acme LE domains a.example crt /certs\n";
+        let files = Memory::new().with("/conf/a.cfg", text).with("/certs/.keep", "");
+        let loaded = manifest(&files);
+        let names = ["account.pem", "acme.pem", "new.pem", "unused.key"];
+        let now = names.iter().fold(files, |all, name| all.with(format!("/certs/{name}"), ""));
+        assert_eq!(
+            new_files(&loaded, &now),
+            [Entry::absent("/certs/new.pem".into(), Kind::Certificate)]
+        );
+    }
+
+    #[test]
+    fn system_cas_are_system_files_under_any_keyword() {
+        let (collector, path) = (Collector::default(), "/etc/ssl/certs/ca-certificates.crt");
+        let _kind = collector.reading(Kind::Trust);
+        collector.file(path.as_ref(), &Ok(Vec::new()));
+        let inputs = collector.finish(&Config::default(), "/".into(), &Memory::new());
+        assert_eq!(inputs.manifest.entries()[0].kind, Kind::System);
     }
 }

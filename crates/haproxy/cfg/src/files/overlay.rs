@@ -225,6 +225,12 @@ impl<'a> Overlay<'a> {
         name
     }
 
+    /// Whether a path is a directory. Its files are not read, so it does not enter the manifest.
+    pub(crate) fn is_folder(&self, path: &Path) -> bool {
+        self.record_name(&path.to_string_lossy());
+        self.outer.folder(&self.base().join(path)).is_some()
+    }
+
     /// The directory against which relative paths are currently resolved.
     pub(crate) fn base(&self) -> PathBuf {
         match &*self.origin.borrow() {

@@ -582,7 +582,7 @@ impl sample::Files for ExpressionFiles<'_> {
         if path.starts_with("virt@") {
             return Ok(String::new());
         }
-        let _kind = self.0.reading(inputs::Kind::Patterns);
+        let _kind = self.0.reading(inputs::Kind::Acl);
         self.0.inputs.list(path, self.0.resolve(Path::new(path)));
         match <dyn Environment>::lines(self.0, Path::new(path)) {
             Ok(text) => Ok(sample::raw::hide(&text)),

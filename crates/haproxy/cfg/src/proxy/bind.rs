@@ -122,7 +122,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
             .certificates
             .extend(tls::certificates(context, word, &[], &acme)?.into_iter().map(Arc::new));
         let path = tls::resolve_path(context.crt_base.as_ref(), &word.text);
-        it.tls.lists.extend(context.environment.folder(&path).map(|_| tls::list_name(&path)));
+        it.tls.lists.extend(context.overlay.is_folder(&path).then(|| tls::list_name(&path)));
         Ok(())
     }),
     option("default-crt", "<file>", |context, it, args| {

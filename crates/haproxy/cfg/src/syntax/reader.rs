@@ -109,7 +109,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     config.sources = sources.clone().into();
     let named = options.directory.clone().filter(|it| it.is_absolute());
     let directory = named.unwrap_or_else(|| environment.outer.real_path(Path::new(".")));
-    let inputs = environment.inputs.finish(&config, directory);
+    let inputs = environment.inputs.finish(&config, directory, environment.outer);
     let (paths, options_used) = (paths.to_vec(), options.clone());
     config.inputs = Inputs { paths, options: options_used, ..inputs }.into();
     findings.extend(environment.side_files.finish(&mut sources));

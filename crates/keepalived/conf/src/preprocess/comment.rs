@@ -1,5 +1,6 @@
 //! Strips comments from a source line.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 
 /// A line without its comment.
@@ -55,16 +56,17 @@ pub(super) fn strip(line: &str) -> Stripped {
     Stripped { text, escapes, open_quote, glued, continued }
 }
 
-/// Whether a file has the lines of a text that was read earlier, apart from comments and spacing.
-pub fn has_same_lines(earlier: &str, file: &[u8]) -> bool {
-    fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
-        let lines = text.lines().map(|line| &line[strip(line).text]).filter(|it| !it.is_empty());
+/// A digest of a file's lines without comments and spacing. It is valid only within one process.
+pub fn digest_of_lines(file: &[u8]) -> u64 {
+    let bytes = textfile::decode(file).unwrap_or_else(textfile::NulByte::into_bytes);
+    let (text, mut hasher) = (crate::bytes::to_text(&bytes), DefaultHasher::new());
+    for line in text.lines().map(|line| &line[strip(line).text]).filter(|it| !it.is_empty()) {
         // Spacing counts within quotes.
-        lines.map(
-            |it| if it.contains('"') { vec![it] } else { it.split_ascii_whitespace().collect() },
-        )
+        let words =
+            if line.contains('"') { vec![line] } else { line.split_ascii_whitespace().collect() };
+        words.hash(&mut hasher);
     }
-    textfile::decode(file).is_ok_and(|it| lines(&crate::bytes::to_text(&it)).eq(lines(earlier)))
+    hasher.finish()
 }
 
 /// `range` of `line` without the white space at its ends.

@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use comment::has_same_lines;
+pub use comment::digest_of_lines;
 pub(crate) use comment::{is_space, is_space_byte};
 pub(crate) use line::Line;
 pub(crate) use read::{PieceKind, PlainPiece};

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
 use haproxy_cfg::{Environment as _, System};
+use manifest::Effect;
 
-use crate::protocol::{Content, Effect, Kind, NewFile};
+use crate::protocol::{Content, Kind, NewFile};
 
 /// The mode of a file that a rollback recreates after it was deleted by hand.
 const PRIVATE: u32 = 0o600;
@@ -115,12 +116,7 @@ impl Change {
     /// What switching to this side does to each file.
     pub(super) fn effects(&self, side: Side) -> BTreeMap<PathBuf, Effect> {
         let other = if side == Side::Old { Side::New } else { Side::Old };
-        let effect = |entry: &Entry| match (entry.content(other), entry.content(side)) {
-            (from, to) if from == to => Effect::Kept,
-            (None, _) => Effect::Added,
-            (_, None) => Effect::Removed,
-            _ => Effect::Changed,
-        };
+        let effect = |entry: &Entry| Effect::between(entry.content(other), entry.content(side));
         self.0.iter().map(|(path, it)| (path.clone(), effect(it))).collect()
     }
 

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem, MemoryFiles, ReadError};
-use haproxy_cfg::inputs::{self, Input};
 use haproxy_cfg::{Environment, PassphraseCommand, System};
 use inspect::api::{Api, Target};
 use inspect::configuration::Texts;
 use inspect::terminal::Presentation;
 use keepalived_conf::files::PlainFiles;
 use keepalived_conf::model::Model;
+use manifest::Purpose;
 use proxy_master::{Invocation, RunningMaster};
 use sorting::Arrange as _;
 use supervisor::names::MachineNames;
@@ -194,10 +194,17 @@ impl Service {
                 };
                 let endpoints = config.as_ref().map(probes::of_proxy).unwrap_or_default();
                 let paths = invocation.paths();
+                let manifest = config.as_ref().map(|it| &it.inputs.manifest);
                 let is_protected = |path: &Path| {
-                    let input = config.as_ref().and_then(|it| it.inputs.files.get(path));
-                    input.is_some_and(|input| is_protected(path, input))
+                    manifest
+                        .and_then(|it| it.get(path))
+                        .is_some_and(|it| !it.counts_for(Purpose::Apply))
                 };
+                // The loader also tests whether a path is a directory, without reading its files.
+                overlay
+                    .listed
+                    .borrow_mut()
+                    .retain(|path| manifest.is_none_or(|it| it.get(path).is_some()));
                 let is_part = |path: &Path| {
                     paths.iter().any(|it| it == path)
                         || proxy_master::is_configuration(path, &paths)
@@ -283,14 +290,6 @@ fn load_daemon(main: &Path, config_id: Option<&str>, overlay: &Overlay<'_>) -> (
     (options.config_id, keepalived_conf::lower::consume(tree, &MachineNames::default()).model)
 }
 
-/// Whether a file belongs to the running proxy or to the operating system.
-fn is_protected(path: &Path, input: &Input) -> bool {
-    let is_system_ca = || [path, &real_path(path)].into_iter().any(haproxy_cfg::is_system_ca);
-    input.is_generated
-        || input.kind == inputs::Kind::System
-        || input.kind == inputs::Kind::Trust && is_system_ca()
-}
-
 fn folder_of_pattern(pattern: &str) -> Option<PathBuf> {
     Path::new(pattern).parent().filter(|_| pattern.contains(WILDCARDS)).map(normalized)
 }
@@ -333,9 +332,7 @@ impl<'a> Overlay<'a> {
 
     fn file(&self, path: &Path, on_disk: Result<Vec<u8>, ReadError>) -> Result<Vec<u8>, ReadError> {
         let absolute = self.invocation.absolute(path);
-        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| absolute.starts_with(it))
-            && !absolute.starts_with("/dev/shm");
-        if is_device || on_disk == Err(ReadError::Directory) {
+        if manifest::is_device(&absolute) || on_disk == Err(ReadError::Directory) {
             return on_disk;
         }
         let digest = on_disk.as_deref().ok().map(Content::digest_of);

@@ -169,3 +169,9 @@ fn an_unknown_successor_is_no_objection() {
     assert_eq!(objection(&[master.clone(), silent.clone()], "WEB"), None);
     assert_eq!(objection(&[master, faulty, silent], "WEB"), None);
 }
+
+#[test]
+fn certificate_that_one_node_has_obtained_itself_is_no_drift() {
+    let issued = Item { digest: None, ..item(ItemKind::Certificate, "certs/acme.pem", 0) };
+    assert_eq!(found(&pair(|it| items(it).push(issued))), [""; 0]);
+}

@@ -1,19 +1,15 @@
 //! The effects of the files that a haproxy.cfg names: certificates, maps, ACL files, pages and scripts.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use control::inputs::{
-    CertificateSummary, Certificates, InputFile, InputKind, ListContent, LoadedConfiguration,
-};
+use control::inputs::{CertificateSummary, Certificates, ListContent, LoadedConfiguration};
 use haproxy_cfg::Config;
+use manifest::{Effect, Kind, Manifest, Purpose};
 use sample::pattern::{Method, Reference};
 
 use super::Change;
 use super::wording::some;
-
-/// Files by path.
-type Files<'a> = BTreeMap<&'a Path, &'a InputFile>;
 
 /// Compares the files of `new` with those that the proxy has loaded. `query` gets the present entries of lists from the
 /// proxy.
@@ -22,16 +18,14 @@ pub(super) fn compare(
     new: &Config,
     query: impl FnOnce(Vec<String>) -> Option<Vec<Option<ListContent>>>,
 ) -> Vec<Change> {
-    let (inventory, used) =
-        (proxy_admin::inputs::inventory(new), proxy_admin::inputs::certificates(new));
-    let [before, after] = [&old.files, &inventory]
-        .map(|files| files.iter().map(|it| (it.path.as_path(), it)).collect::<Files<'_>>());
+    let (before, after) = (&old.files, &new.inputs.manifest);
+    let used = proxy_admin::inputs::certificates(new);
     let mut changes = certificates(&old.certificates, &used);
 
-    let digest = |files: &Files<'_>, path: &Path| files.get(path).map(|it| it.sha256.clone());
+    let digest = |files: &Manifest, path: &Path| files.get(path).map(|it| it.digest.clone());
     let mut lists = proxy_admin::inputs::lists_by_name(new);
     lists.retain(|name, _| {
-        new.inputs.lists.get(*name).is_some_and(|it| digest(&before, it) != digest(&after, it))
+        new.inputs.lists.get(*name).is_some_and(|it| digest(before, it) != digest(after, it))
     });
     let contents = if lists.is_empty() {
         None
@@ -42,7 +36,7 @@ pub(super) fn compare(
     for ((name, list), content) in lists.into_iter().zip(contents.into_iter().flatten()) {
         let Some(content) = content else { continue };
         compared.extend(new.inputs.lists.get(name).map(PathBuf::as_path));
-        let kind = if list.is_map { InputKind::Map } else { InputKind::Acl };
+        let kind = if list.is_map { Kind::Map } else { Kind::Acl };
         changes.extend(entries(&format!("{} {name}", kind.noun()), &content, list));
     }
 
@@ -55,41 +49,25 @@ pub(super) fn compare(
         let mut ends = path.ancestors().filter_map(|base| path.strip_prefix(base).ok());
         compared.contains(path) || names.contains(path) || ends.any(|it| names.contains(it))
     };
-    let removed = before.iter().filter(|(path, _)| !after.contains_key(*path));
-    for (path, file) in after.iter().chain(removed) {
-        if !file.directory
-            && !file.generated
-            && file.kind != InputKind::Configuration
-            && !is_compared(path)
-        {
-            changes.extend(content(file, &before, &after));
-        }
+    // The other files are known only by their digests.
+    for (file, effect) in manifest::diff(before, after, Purpose::Plan) {
+        let subject = format!("{} {}", file.kind.noun(), file.path.display());
+        changes.push(match effect {
+            _ if file.kind == Kind::Configuration || is_compared(&file.path) => continue,
+            Effect::Added => Change::added(subject, "new"),
+            Effect::Removed => Change::removed(subject, "removed"),
+            Effect::Changed | Effect::Kept => Change::changed(subject, "its content changes"),
+        });
     }
     changes
 }
 
 /// Whether the configuration files themselves are those that the proxy has loaded, byte for byte.
 pub(super) fn has_same_text(old: &LoadedConfiguration, new: &Config) -> bool {
-    let texts = |files: &[InputFile]| -> Vec<InputFile> {
-        files.iter().filter(|it| it.kind == InputKind::Configuration).cloned().collect()
-    };
-    texts(&old.files) == texts(&proxy_admin::inputs::inventory(new))
-}
-
-/// The change of a file whose content is known by its digest only.
-fn content(file: &InputFile, before: &Files<'_>, after: &Files<'_>) -> Option<Change> {
-    // `None`: this side does not use the file. Then the line that names it has changed, which is reported.
-    let digest = |files: &Files<'_>| match files.get(&*file.path) {
-        Some(found) => Some(found.sha256.clone()),
-        None => files.get(file.path.parent()?).filter(|it| it.directory).map(|_| None),
-    };
-    let subject = format!("{} {}", file.kind.noun(), file.path.display());
-    match (digest(before)?, digest(after)?) {
-        (old, new) if old == new => None,
-        (None, _) => Some(Change::added(subject, "new")),
-        (_, None) => Some(Change::removed(subject, "removed")),
-        _ => Some(Change::changed(subject, "its content changes")),
-    }
+    let [old, new] = [&old.files, &new.inputs.manifest].map(|manifest| {
+        manifest.entries().iter().filter(|it| it.kind == Kind::Configuration && !it.directory)
+    });
+    old.eq(new)
 }
 
 fn certificates(old: &Certificates, new: &Certificates) -> Vec<Change> {
