@@ -17,6 +17,7 @@
 //! | scheduled reloads | `schedule` |
 //! | restart backoff | [`process::restart`] |
 //! | reloads | `reload`, `settings` |
+//! | whether a reload of other files would be refused | `preflight` |
 //! | looking up users, scripts and keys | `queries` |
 //! | requests and commands from the API | `orders` |
 //! | `standfast upgrade` | `upgrade` |
@@ -27,6 +28,7 @@ mod core_pattern;
 mod journals;
 pub(crate) mod kind;
 pub(crate) mod orders;
+mod preflight;
 pub mod queries;
 mod reload;
 mod role;
@@ -54,6 +56,7 @@ use core_pattern::CorePattern;
 use keepalived_conf::model::Model;
 use kind::Kind;
 use orders::Orders;
+pub use preflight::reload_refusal;
 use queries::{ANSWERED, Known};
 pub use reload::missing;
 use role::{PID_FILE_AGAIN, Role};

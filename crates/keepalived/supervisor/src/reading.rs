@@ -181,7 +181,8 @@ pub fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
 
 /// The running system's files. The main file is read first, because it decides whether the
 /// configuration is readable at all.
-pub struct Opened {
+pub struct Opened<'a> {
+    files: &'a dyn FileSystem,
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
     /// What is read instead of the files that it has.
@@ -191,12 +192,17 @@ pub struct Opened {
     _steps: Option<LargeSteps>,
 }
 
-impl Opened {
+impl<'a> Opened<'a> {
     /// Reads the main file.
     pub fn new(path: &Path) -> Result<Self, ReadError> {
-        let text = read_main(&PlainFiles, path)?;
+        Self::within(&PlainFiles, path)
+    }
+
+    fn within(files: &'a dyn FileSystem, path: &Path) -> Result<Self, ReadError> {
+        let text = read_main(files, path)?;
         let steps = LargeSteps::to_read(text.len());
         Ok(Self {
+            files,
             path: path.to_owned(),
             main: Cell::new(Some(text)),
             earlier: Text::default(),
@@ -210,7 +216,7 @@ impl Opened {
         let path = PathBuf::from(&text.files.first()?.path);
         let steps = LargeSteps::to_read(text.files.iter().map(|file| file.text.len()).sum());
         let (main, matches) = (Cell::default(), RefCell::default());
-        Some(Self { path, main, earlier: text, matches, _steps: steps })
+        Some(Self { files: &PlainFiles, path, main, earlier: text, matches, _steps: steps })
     }
 
     pub fn path(&self) -> &Path {
@@ -223,7 +229,7 @@ impl Opened {
     }
 }
 
-impl FileSystem for Opened {
+impl FileSystem for Opened<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         if path == self.path
             && let Some(bytes) = self.main.take()
@@ -232,14 +238,14 @@ impl FileSystem for Opened {
         }
         match self.earlier.files.iter().find(|file| Path::new(&file.path) == path) {
             Some(file) => Ok(file.text.clone().into_bytes()),
-            None => PlainFiles.read(path),
+            None => self.files.read(path),
         }
     }
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {
         let found = match self.earlier.matches.get(pattern) {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
-            None => PlainFiles.glob(pattern),
+            None => self.files.glob(pattern),
         };
         let names = found.iter().map(|path| path.display().to_string()).collect();
         self.matches.borrow_mut().insert(pattern.to_owned(), names);
@@ -260,8 +266,16 @@ impl FileSystem for Opened {
 /// # Errors
 /// The main file cannot be read: a sentence.
 pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
+    read_from(&PlainFiles, path, options)
+}
+
+pub(crate) fn read_from(
+    files: &dyn FileSystem,
+    path: &Path,
+    options: &Options,
+) -> Result<Read, String> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let opened = Opened::new(&absolute).map_err(|error| {
+    let opened = Opened::within(files, &absolute).map_err(|error| {
         format!("Unable to read configuration file {}: {error}", path.display())
     })?;
     Ok(read_opened(&opened, options))
@@ -272,7 +286,7 @@ pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
     Some(read_opened(&Opened::earlier(text)?, options))
 }
 
-fn read_opened(opened: &Opened, options: &Options) -> Read {
+fn read_opened(opened: &Opened<'_>, options: &Options) -> Read {
     let mut load = load_options(options.config_id.as_deref(), options.all_includes);
     load.seed = opened.earlier.seed.unwrap_or(load.seed);
     let names = MachineNames::default();
@@ -294,7 +308,7 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
     read
 }
 
-fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
+fn once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
     // A folder with a file for each instance may have lost its last one.

@@ -150,9 +150,7 @@ impl Node {
             _ if self.lock.is_none() => Err("the node is not locked".to_owned()),
             Request::Stage { files } => {
                 self.staged = files;
-                let files =
-                    self.staged.iter().map(|(path, it)| (path.clone(), Some(it.content.clone())));
-                self.read_all(&files.collect());
+                self.read_all(&self.staged_files());
                 Ok(Response::Inventory(
                     self.readings.iter().map(|it| it.inventory.clone()).collect(),
                 ))
@@ -205,6 +203,10 @@ impl Node {
         Ok(identity)
     }
 
+    fn staged_files(&self) -> Files {
+        self.staged.iter().map(|(path, it)| (path.clone(), Some(it.content.clone()))).collect()
+    }
+
     fn read_all(&mut self, files: &Files) {
         let shows_values = self.presentation.values_in_errors;
         self.readings = self.services.iter().map(|it| it.read(files, shows_values)).collect();
@@ -227,9 +229,6 @@ impl Node {
             }
             self.check(index)?;
             let before = service.read(&service.loaded.files, false);
-            if let Some(need) = reading.unmet.iter().find(|it| !before.unmet.contains(it)) {
-                return Err(format!("the daemon would refuse the configuration: {need}"));
-            }
             // Only a valid configuration tells which of its files are protected.
             let read_before = before.writable().filter(|_| before.error.is_none());
             let mut paths: BTreeSet<_> = reading.writable().chain(read_before).cloned().collect();
@@ -247,9 +246,14 @@ impl Node {
         }
         // A reload tolerates errors that the daemon already has, and so does its plan.
         let of_daemon = affected.iter().filter(|it| self.services[**it].kind() == Kind::Daemon);
+        let parts: Vec<_> =
+            affected.iter().flat_map(|it| self.readings[*it].parts.clone()).collect();
         for &index in of_daemon {
             if let Err(Failure::Files(findings)) = self.plan(&[index], self.presentation) {
                 return Err(findings.trim_end().to_owned());
+            }
+            if let Some(reason) = self.services[index].refusal(&self.staged_files(), &parts) {
+                return Err(format!("the daemon would refuse the configuration: {reason}"));
             }
         }
         let review = self.describe(&change, Side::New, &affected);

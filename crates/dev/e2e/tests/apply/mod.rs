@@ -1,5 +1,6 @@
 //! `standfast apply`, `standfast rollback` and a rolling deploy, on three nodes that reach each other by a real `sshd`.
 
+mod files;
 mod site;
 
 use std::net::SocketAddr;
@@ -18,13 +19,14 @@ const CERTIFICATE: &str = include_str!("../../../../../tests/fixtures/format-1/a
 type Play = fn() -> Outcome;
 
 pub(crate) fn main() -> ExitCode {
-    let tests: [(&str, Play); 6] = [
+    let tests: [(&str, Play); 7] = [
         ("a_rolling_deploy_and_a_wrong_port_cost_no_request", rolling_deploy),
         ("files_edited_in_place_are_applied_and_rolled_back", edited_in_place),
         ("each_node_gets_its_own_keepalived_conf", own_keepalived_conf),
         ("an_interrupted_apply_is_finished_or_undone", interruption),
         ("bad_conditions_change_nothing", bad_conditions),
         ("a_single_proxy_goes_back_when_requests_fail", single_proxy),
+        ("a_dry_run_refuses_what_a_reload_refuses", files::dry_run_of_keepalived_conf),
     ];
     // `sshd` changes its user.
     e2e::run(2, || Ok(tests.map(|(name, play)| Test::new(name, play).needs_root(true)).into()))

@@ -318,8 +318,8 @@ impl Supervisor {
         let read = reading::read(&self.options.config, &self.options)?;
         let Difference { text, changes } = self.orders.difference_to(&read.sources);
         (verdict.difference, verdict.changes) = (text, changes);
-        if let Some(reason) = self.objection(&read) {
-            verdict.error = self.error_in_full(&read);
+        if let Some(reason) = self.baseline().objection(&read) {
+            verdict.error = self.baseline().error_in_full(&read);
             return Err(reason);
         }
         if !verdict.difference.is_empty()

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use control::daemon::{ChangedSettings, Verdict};
@@ -138,6 +138,18 @@ pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
     let (questions, mut now) = (Queries::of(model), Outside::default());
     questions.answers(|found| now.clone_from(found));
     questions.settle(&now, &Outside::default()).unusable
+}
+
+/// The message for the first unusable check or key that `next` uses, unless `active` has it too or it is `accepted`.
+pub(super) fn newly_unusable(
+    config: &Path,
+    [active, next]: [&Queries; 2],
+    unusable: &[Unusable],
+    accepted: &[&String],
+) -> Option<String> {
+    let is_known = |it: &Unusable| active.has_check(it, next) || accepted.contains(&&it.what);
+    let Unusable { what, why, .. } = unusable.iter().find(|it| it.is_used && !is_known(it))?;
+    Some(format!("{}: {what}: {why}", config.display()))
 }
 
 /// The files with keys, tokens and the API's certificate whose content a reload would replace.
@@ -387,14 +399,13 @@ impl Supervisor {
     /// Refuses a configuration that uses a check that cannot be run or a key that cannot be read, unless
     /// one has run with it: a misspelt path must neither disable a check nor cost an address.
     fn refusal_by_machine(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
-        let is_known = |it: &Unusable| {
-            self.known.questions.has_check(it, next)
-                || self.known.missed().any(|what| *what == it.what)
-                || self.accepted_errors.contains(&it.what)
-        };
-        let Unusable { what, why, .. } =
-            settled.unusable.iter().find(|it| it.is_used && !is_known(it))?;
-        Some(format!("{}: {what}: {why}", self.options.config.display()))
+        let accepted: Vec<_> = self.known.missed().chain(&self.accepted_errors).collect();
+        newly_unusable(
+            &self.options.config,
+            [&self.known.questions, next],
+            &settled.unusable,
+            &accepted,
+        )
     }
 
     /// The answers have arrived, or the query timed out.

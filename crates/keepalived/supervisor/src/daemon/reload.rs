@@ -24,6 +24,7 @@ use super::role::{self, Role};
 use super::settings::Settings;
 use super::{Supervisor, process_name};
 use crate::machine::{self, ThisMachine};
+use crate::options::Options;
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
@@ -94,7 +95,7 @@ pub fn missing(model: &Model) -> Vec<String> {
 }
 
 /// The sections that `track_proxy` names, each with what is said when it is missing.
-fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
+pub(super) fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
     model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
         let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
         let error =
@@ -133,8 +134,8 @@ impl Supervisor {
         reading::log_findings(&read);
         self.write_findings(&read);
         self.orders.compare(&read.sources);
-        self.orders.error = self.error_in_full(&read);
-        self.objection(&read).map_or(Ok(read), Err)
+        self.orders.error = self.baseline().error_in_full(&read);
+        self.baseline().objection(&read).map_or(Ok(read), Err)
     }
 
     /// Reports why a reload was refused.
@@ -163,6 +164,23 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn baseline(&self) -> Baseline<'_> {
+        Baseline {
+            options: &self.options,
+            settings: &self.settings,
+            known_errors: &self.known_errors,
+        }
+    }
+}
+
+/// The active configuration, against which the text of a new one is checked.
+pub(super) struct Baseline<'a> {
+    pub(super) options: &'a Options,
+    pub(super) settings: &'a Settings,
+    pub(super) known_errors: &'a HashSet<String>,
+}
+
+impl Baseline<'_> {
     /// The first error that the current configuration does not have.
     fn new_error<'r>(&self, read: &'r Read) -> Option<&'r Diagnostic> {
         read.errors().find(|error| !self.known_errors.contains(&error.message))
@@ -219,7 +237,9 @@ impl Supervisor {
         }
         None
     }
+}
 
+impl Supervisor {
     /// Sends a valid configuration to the roles. Returns why this failed.
     pub(super) fn accept(&mut self, read: &Read) -> Option<String> {
         let settings = Settings::of(&read.model);

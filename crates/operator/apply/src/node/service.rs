@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use control::proxy::Part;
 use findings::files::{FileSystem, MemoryFiles, ReadError};
-use haproxy_cfg::{Environment, PassphraseCommand, System};
+use haproxy_cfg::{Config, Environment, PassphraseCommand, System};
 use inspect::api::{Api, Target};
 use inspect::configuration::Texts;
 use inspect::terminal::Presentation;
@@ -39,7 +40,7 @@ pub(super) struct Service {
 #[derive(Debug)]
 enum Program {
     Proxy { invocation: Box<Invocation>, master: Option<Box<RunningMaster>> },
-    Daemon { main: PathBuf, config_id: Option<String> },
+    Daemon { main: PathBuf, config_id: Option<String>, pid: Option<u32> },
 }
 
 /// The result of loading a service's configuration with other files.
@@ -48,8 +49,8 @@ pub(super) struct Reading {
     pub(super) inventory: Inventory,
     /// Why the proxy would refuse it.
     pub(super) error: Option<String>,
-    /// The interfaces and addresses that the daemon would need, and this node lacks.
-    pub(super) unmet: Vec<String>,
+    /// The proxy's frontends and backends.
+    pub(super) parts: Vec<Part>,
     pub(super) endpoints: Endpoints,
     /// The other files that it has read, under the names that it used.
     used: BTreeMap<PathBuf, Content>,
@@ -96,7 +97,7 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
         None => {
             let main = inspect::services::failover();
             let config_id = inspect::services::config_id(&main);
-            all.extend(Service::stopped(Program::Daemon { main, config_id }));
+            all.extend(Service::stopped(Program::Daemon { main, config_id, pid: None }));
         }
     }
     Ok(all)
@@ -144,7 +145,11 @@ impl Service {
                 files.insert(path, on_disk.filter(is_same).or_else(|| Some(bytes.clone().into())));
             }
         }
-        let program = Program::Daemon { main, config_id: running.configuration.config_id };
+        let program = Program::Daemon {
+            main,
+            config_id: running.configuration.config_id,
+            pid: Some(running.status.daemon.pid),
+        };
         Ok(Self { program, loaded: Loaded { files, folders }, is_running: true, obstacle: None })
     }
 
@@ -179,7 +184,7 @@ impl Service {
 
     /// For the daemon: its id for `@ID` lines, and its configuration with these files in place.
     pub(super) fn model(&self, files: &Files) -> Option<(String, Model)> {
-        let Program::Daemon { main, config_id } = &self.program else { return None };
+        let Program::Daemon { main, config_id, .. } = &self.program else { return None };
         Some(load_daemon(main, config_id.as_deref(), &Overlay::new(files, &Invocation::default())))
     }
 
@@ -214,16 +219,16 @@ impl Service {
                 if let [(only, _)] = parts.collect::<Vec<_>>()[..] {
                     reading.inventory.main = Some(only.clone());
                 }
-                Reading { error, ..reading }
+                Reading { error, parts: config.iter().flat_map(parts_of).collect(), ..reading }
             }
-            Program::Daemon { main, config_id } => {
+            Program::Daemon { main, config_id, .. } => {
                 let invocation = Invocation::default();
                 let overlay = Overlay::new(files, &invocation);
                 let (_, model) = load_daemon(main, config_id.as_deref(), &overlay);
                 let mut reading =
                     self.reading(overlay, probes::of_daemon(&model), |_| true, |_| false);
                 reading.inventory.main = Some(main.clone());
-                Reading { unmet: supervisor::daemon::missing(&model), ..reading }
+                reading
             }
         }
     }
@@ -253,7 +258,21 @@ impl Service {
             files: overlay.read.take().into_iter().map(listed).collect(),
             folders: overlay.listed.take().into_iter().map(|it| listed((it, None))).collect(),
         };
-        Reading { inventory, error: None, unmet: Vec::new(), endpoints, used: overlay.used.take() }
+        Reading { inventory, error: None, parts: Vec::new(), endpoints, used: overlay.used.take() }
+    }
+
+    /// For the daemon: why it would refuse these files, once the proxy has `new_parts`.
+    pub(super) fn refusal(&self, files: &Files, new_parts: &[Part]) -> Option<String> {
+        let Program::Daemon { config_id, pid, .. } = &self.program else { return None };
+        let Some(pid) = *pid else {
+            // A start tolerates more than a reload, but an interface that is newly missing is probably a mistake.
+            let missing = |files| Some(supervisor::daemon::missing(&self.model(files)?.1));
+            let known = missing(&self.loaded.files)?;
+            return missing(files)?.into_iter().find(|it| !known.contains(it));
+        };
+        let invocation = Invocation::default();
+        let overlay = Overlay::new(files, &invocation);
+        supervisor::daemon::reload_refusal(pid, config_id.as_deref(), &overlay, new_parts)
     }
 
     /// Whether the daemon would accept its files now. It refuses to track a backend that the proxy does not have yet.
@@ -288,6 +307,13 @@ fn load_daemon(main: &Path, config_id: Option<&str>, overlay: &Overlay<'_>) -> (
     let options = reading::load_options(config_id, false);
     let tree = keepalived_conf::load(overlay, main, &options).tree;
     (options.config_id, keepalived_conf::lower::consume(tree, &MachineNames::default()).model)
+}
+
+fn parts_of(config: &Config) -> impl Iterator<Item = Part> {
+    config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| {
+        let frontend = it.kind.is_frontend().then(|| Part::Frontend(it.name.to_string()));
+        frontend.into_iter().chain(it.kind.is_backend().then(|| Part::Backend(it.name.to_string())))
+    })
 }
 
 fn folder_of_pattern(pattern: &str) -> Option<PathBuf> {
