@@ -1,7 +1,8 @@
 //! Decides which file goes where on each node. No I/O: the caller supplies the files of this machine.
 //!
 //! A FILE replaces the file that a node's service reads at the same path, or else under the same name. Otherwise its
-//! content must be a haproxy.cfg or a keepalived.conf, and it replaces that.
+//! content must be a haproxy.cfg or a keepalived.conf, and it replaces that. A new file goes into the directory of the
+//! same name that a service reads.
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,8 @@ pub(super) struct Source {
     pub(super) node: Option<String>,
     /// It was found in a directory, which may also have files that no service reads.
     pub(super) is_optional: bool,
+    /// The file or directory on the command line, as an absolute path.
+    pub(super) argument: PathBuf,
     pub(super) file: NewFile,
 }
 
@@ -167,7 +170,7 @@ pub(super) fn verify<'a>(
             Some(readers) => {
                 return Err(format!("{given}: {} is not running on any node", readers[0].kind));
             }
-            None if source.is_optional && language(source).is_none() => unused.push(source),
+            None if is_irrelevant(source, nodes) => unused.push(source),
             None => return Err(format!("{given}: {}", why_unplaced(source, nodes))),
         }
     }
@@ -175,6 +178,18 @@ pub(super) fn verify<'a>(
         true => Err("no service on any node reads one of these files".to_owned()),
         false => Ok(unused),
     }
+}
+
+/// Whether a source without a placement is a file of a directory that no service is meant to read, such as a README.
+fn is_irrelevant(source: &Source, nodes: &[Node]) -> bool {
+    if !source.is_optional || language(source).is_some() {
+        return false;
+    }
+    let is_wanted = |node: &Node| match destination(source, node) {
+        Ok(Some((_, path))) => !node.protected.contains(&path),
+        _ => suitable_folders(source, node).next().is_some(),
+    };
+    !nodes.iter().any(is_wanted)
 }
 
 fn why_unplaced(source: &Source, nodes: &[Node]) -> String {
@@ -203,6 +218,16 @@ fn why_unplaced(source: &Source, nodes: &[Node]) -> String {
         (None, Some(kind)) => {
             format!("{kind} is not running on {labels}; --nodes selects the nodes")
         }
+        (None, None)
+            if let Some((_, folder)) =
+                nodes.iter().flat_map(|it| suitable_folders(source, it)).next() =>
+        {
+            format!(
+                "no configuration on {labels} reads a file with this name. To add it to a directory \
+             such as {}, apply it from that path or from a directory with the same name",
+                folder.display()
+            )
+        }
         (None, None) => format!(
             "no configuration on {labels} reads a file with this name. Give it the name of the file \
              that it replaces, or apply it with a haproxy.cfg that reads it"
@@ -229,7 +254,7 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
         Some((service, service.main.clone()?))
     };
     match named[..] {
-        [] => Ok(by_content()),
+        [] => Ok(by_content().or_else(|| by_folder(source, node))),
         [(service, (path, _))] => Ok(Some((service, path.clone()))),
         [(_, (first, _)), (_, (second, _)), ..] => Err(format!(
             "{}: {} reads both {} and {}. Put the file at the path that it replaces, and apply it \
@@ -240,6 +265,59 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
             second.display()
         )),
     }
+}
+
+/// The destination of a new file: the suitable directory whose path has the longest common ending with that of the
+/// source's directory. `None` if no name matches, or if two match equally well.
+fn by_folder<'a>(source: &Source, node: &'a Node) -> Option<Destination<'a>> {
+    let (parent, name) = source.absolute.parent().zip(source.absolute.file_name())?;
+    let common = |folder: &Path| {
+        folder.iter().rev().zip(parent.iter().rev()).take_while(|(a, b)| a == b).count()
+    };
+    // A path that the configuration names and the node lacks may be a new directory.
+    let missing = node.services.iter().filter(|_| has_certificate(source)).flat_map(|service| {
+        let missing = service.files.iter().filter(|(_, it)| it.on_disk.is_none());
+        missing.map(move |(path, _)| (service, path))
+    });
+    let mut folders: Vec<_> = suitable_folders(source, node).chain(missing).collect();
+    folders.arrange_by_key(|(_, path)| common(path));
+    let (service, best) = folders.pop()?;
+    let second = folders.last().map_or(0, |(_, path)| common(path));
+    (common(best) > second).then(|| (service, best.join(name)))
+}
+
+/// The directories from which a service reads all files of the source's type.
+fn suitable_folders<'a>(
+    source: &Source,
+    node: &'a Node,
+) -> impl Iterator<Item = (&'a Inventory, &'a PathBuf)> {
+    let is_certificate = has_certificate(source);
+    let part_of = match source.absolute.extension().and_then(|it| it.to_str()) {
+        Some("cfg") => Some(Kind::Proxy),
+        Some("conf") => Some(Kind::Daemon),
+        _ => None,
+    };
+    // The files of a directory with the live configuration are already where they belong.
+    let mut files = node.services.iter().flat_map(|it| &it.files);
+    let is_live = files.any(|(path, it)| it.is_configuration && path.starts_with(&source.argument));
+    let only = source.absolute.parent().filter(|_| is_live);
+    node.services.iter().flat_map(move |service| {
+        let suitable = service.folders.iter().filter(move |(path, folder)| {
+            let takes_it = if folder.is_configuration {
+                part_of == Some(service.kind)
+            } else {
+                is_certificate
+            };
+            takes_it && only.is_none_or(|it| it == *path) && !node.protected.contains(*path)
+        });
+        suitable.map(move |(path, _)| (service, path))
+    })
+}
+
+/// Whether the source has a certificate or a CRL.
+fn has_certificate(source: &Source) -> bool {
+    let text = text(source);
+    ["CERTIFICATE-----", "X509 CRL-----"].iter().any(|it| text.contains(it))
 }
 
 /// The nodes that a source names: by `NODE=`, by being this node's own keepalived.conf, by a word of its file name, or

@@ -11,8 +11,8 @@ use super::node::real_path;
 use super::placement::{Machine, Source};
 use super::protocol::{MAX_FILES, NewFile};
 
-/// How many levels of a directory are read.
-const MAX_DEPTH: usize = 4;
+/// The most levels that a directory may have. Symbolic links can form a loop.
+const MAX_DEPTH: usize = 16;
 
 /// Reads the arguments: files, directories, and either of them after `NODE=`.
 ///
@@ -25,7 +25,8 @@ pub(super) fn read(arguments: &[String]) -> Result<Vec<Source>, String> {
         let (node, path) = split.map_or((None, &**argument), |(node, path)| (Some(node), path));
         let is_optional = Path::new(path).is_dir();
         let paths =
-            if is_optional { files_below(path.as_ref(), MAX_DEPTH) } else { vec![path.into()] };
+            if is_optional { files_below(path.as_ref(), MAX_DEPTH)? } else { vec![path.into()] };
+        let argument = std::path::absolute(path).map_err(|error| format!("{path}: {error}"))?;
         for given in paths {
             let failed = |error| format!("{}: {error}", given.display());
             let absolute: PathBuf =
@@ -34,8 +35,8 @@ pub(super) fn read(arguments: &[String]) -> Result<Vec<Source>, String> {
             size += file.content.bytes().len();
             check_size(size)?;
             if known.insert((absolute.clone(), node.clone())) {
-                let real = real_path(&absolute);
-                sources.push(Source { given, absolute, real, node, is_optional, file });
+                let (real, argument) = (real_path(&absolute), argument.clone());
+                sources.push(Source { given, absolute, real, node, is_optional, argument, file });
             }
         }
     }
@@ -52,21 +53,28 @@ pub(super) fn check_size(bytes: usize) -> Result<(), String> {
     }
 }
 
-fn files_below(folder: &Path, depth: usize) -> Vec<PathBuf> {
-    let expand = |path: PathBuf| match path.is_dir() && depth > 1 {
-        true => files_below(&path, depth - 1),
-        false => Vec::from_iter(path.is_file().then_some(path)),
-    };
-    visible_entries(folder).into_iter().flat_map(expand).collect()
+fn files_below(folder: &Path, depth: usize) -> Result<Vec<PathBuf>, String> {
+    if depth == 0 {
+        return Err(format!("{}: more than {MAX_DEPTH} levels of directories", folder.display()));
+    }
+    let mut files = Vec::new();
+    for path in visible_entries(folder).map_err(|error| format!("{}: {error}", folder.display()))? {
+        if path.is_dir() {
+            files.extend(files_below(&path, depth - 1)?);
+        } else if path.is_file() {
+            files.push(path);
+        }
+    }
+    Ok(files)
 }
 
-fn visible_entries(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn visible_entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(folder)?.flatten();
     let is_visible =
         |it: &std::fs::DirEntry| it.file_name().to_str().is_some_and(|it| !it.starts_with('.'));
     let mut paths: Vec<_> = entries.filter(is_visible).map(|it| it.path()).collect();
     paths.arrange();
-    paths
+    Ok(paths)
 }
 
 fn new_file(path: &Path) -> io::Result<NewFile> {
@@ -105,7 +113,7 @@ impl Machine for ThisMachine {
     }
 
     fn entries(&self, folder: &Path) -> Vec<PathBuf> {
-        visible_entries(folder)
+        visible_entries(folder).unwrap_or_default()
     }
 
     fn name(&self) -> &str {

@@ -19,7 +19,7 @@ const CERTIFICATE: &str = include_str!("../../../../../tests/fixtures/format-1/a
 type Play = fn() -> Outcome;
 
 pub(crate) fn main() -> ExitCode {
-    let tests: [(&str, Play); 7] = [
+    let tests: [(&str, Play); 8] = [
         ("a_rolling_deploy_and_a_wrong_port_cost_no_request", rolling_deploy),
         ("files_edited_in_place_are_applied_and_rolled_back", edited_in_place),
         ("each_node_gets_its_own_keepalived_conf", own_keepalived_conf),
@@ -27,6 +27,7 @@ pub(crate) fn main() -> ExitCode {
         ("bad_conditions_change_nothing", bad_conditions),
         ("a_single_proxy_goes_back_when_requests_fail", single_proxy),
         ("a_dry_run_refuses_what_a_reload_refuses", files::dry_run_of_keepalived_conf),
+        ("a_new_certificate_is_installed_or_refused", files::new_certificate),
     ];
     // `sshd` changes its user.
     e2e::run(2, || Ok(tests.map(|(name, play)| Test::new(name, play).needs_root(true)).into()))

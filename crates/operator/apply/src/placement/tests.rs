@@ -63,7 +63,7 @@ fn node(name: &str, conf: &str) -> Node {
     node
 }
 
-/// Each placed file as `NODE DESTINATION SOURCE`, or the error.
+/// Each placed file as `NODE DESTINATION SOURCE`, or the error. Files in `checkout` are given as that directory.
 fn placed_on(nodes: &[Node], arguments: &[(&str, &str)]) -> Result<Vec<String>, String> {
     let source = |&(argument, text): &(&str, &str)| {
         let (node, path) =
@@ -72,15 +72,23 @@ fn placed_on(nodes: &[Node], arguments: &[(&str, &str)]) -> Result<Vec<String>, 
         Source {
             given: path.into(),
             real: absolute.clone(),
+            argument: absolute.clone(),
             absolute,
             node,
-            is_optional: false,
+            is_optional: path.starts_with("checkout/"),
             file: file(text),
         }
     };
     let sources: Vec<_> = arguments.iter().map(source).collect();
     let placements = place(&sources, nodes, &Lb1)?;
-    verify(&sources, nodes, &placements)?;
+    // After the staging, the proxy reads the new files in its directory.
+    let mut staged = nodes.to_vec();
+    for (node, placement) in staged.iter_mut().zip(&placements) {
+        let new =
+            placement.keys().filter(|it| it.starts_with("/etc/certs") && it.extension().is_some());
+        node.services[0].files.extend(new.map(|it| (it.clone(), Listed::default())));
+    }
+    verify(&sources, &staged, &placements)?;
     let lines = nodes.iter().zip(placements).flat_map(|(node, placement)| {
         placement.into_iter().map(|(path, it)| {
             let source = it.source.map_or("-", |index| arguments[index].0);
@@ -156,6 +164,25 @@ fn what_has_no_single_place_is_refused() {
         (&[("/etc/certs/.hidden", "")], "lb1: no service reads /etc/certs/.hidden"),
     ] {
         let error = placed(arguments).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn file_of_a_directory_is_installed_or_refused_unless_it_is_irrelevant() {
+    const PEM: &str = "-----BEGIN CERTIFICATE-----\n";
+    let all =
+        [("checkout/certs/shop.pem", PEM), ("checkout/README", "text"), ("checkout/acme.pem", PEM)];
+    let expected = ["lb1", "lb2"].map(|it| format!("{it} shop.pem checkout/certs/shop.pem"));
+    assert_eq!(placed(&all).unwrap(), expected);
+    for (arguments, expected) in [
+        ([("checkout/hosts.map", "a b"), ("checkout/ssl/shop.pem", PEM)], "such as /etc/certs"),
+        (
+            [("checkout/a/hosts.map", "a b"), ("checkout/b/hosts.map", "a c")],
+            "cannot tell on which",
+        ),
+    ] {
+        let error = placed(&arguments).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }
