@@ -28,7 +28,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a child may take to exit after its input has ended.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of lines that a login script may print, and that are kept of error messages.
-const MAX_NOISE: usize = 1000;
+const MAX_EXTRA_LINES: usize = 1000;
 
 /// How a node is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +41,12 @@ pub(super) enum Route {
 /// A connection. Dropping it ends the node's process, and so its lock.
 pub(super) struct Connection {
     child: Child,
-    /// To the thread that writes requests and heartbeats.
+    /// The queue of the thread that writes requests and heartbeats.
     requests: Option<Sender<Vec<u8>>>,
     replies: Lines,
     errors: Lines,
-    is_greeted: bool,
-    /// Why it has ended.
+    has_read_greeting: bool,
+    /// Why the connection has ended.
     lost: Option<String>,
 }
 
@@ -54,7 +54,7 @@ impl Connection {
     /// Starts the child process, without waiting for the node.
     ///
     /// # Errors
-    /// `ssh` or `sudo` is not installed, or resources are used up.
+    /// `ssh` or `sudo` is not installed, or the system is out of resources.
     pub(super) fn open(route: &Route) -> Result<Self, String> {
         let own = || std::env::current_exe().map_err(|it| format!("cannot find standfast: {it}"));
         let mut command;
@@ -105,7 +105,14 @@ impl Connection {
             }
         })?;
         let (replies, errors) = (Lines::new(output)?, Lines::lossy(errors)?);
-        Ok(Self { child, requests: Some(requests), replies, errors, is_greeted: false, lost: None })
+        Ok(Self {
+            child,
+            requests: Some(requests),
+            replies,
+            errors,
+            has_read_greeting: false,
+            lost: None,
+        })
     }
 
     /// Sends a request without waiting.
@@ -131,10 +138,10 @@ impl Connection {
     }
 
     fn read_greeting(&mut self) -> Result<(), String> {
-        if std::mem::replace(&mut self.is_greeted, true) {
+        if std::mem::replace(&mut self.has_read_greeting, true) {
             return Ok(());
         }
-        for _ in 0..MAX_NOISE {
+        for _ in 0..MAX_EXTRA_LINES {
             let line = self.replies.next(GREETING_TIMEOUT).map_err(|error| match error.kind() {
                 io::ErrorKind::TimedOut => "unreachable: no response".to_owned(),
                 _ => {
@@ -177,7 +184,8 @@ impl Connection {
         let code = self.child.try_wait().ok().flatten().and_then(|it| it.code());
         // The master process of a shared ssh connection may keep the pipe open.
         let lines = std::iter::from_fn(|| self.errors.next(Duration::from_millis(200)).ok());
-        let lines = lines.take(MAX_NOISE).map(|it| String::from_utf8_lossy(&it).trim().to_owned());
+        let lines =
+            lines.take(MAX_EXTRA_LINES).map(|it| String::from_utf8_lossy(&it).trim().to_owned());
         (code, lines.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n"))
     }
 }

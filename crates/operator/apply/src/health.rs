@@ -15,21 +15,21 @@ pub(super) struct Health {
     pub(super) subjects: BTreeMap<String, Subject>,
     /// The requests of each proxy and each backend since their start.
     pub(super) counters: BTreeMap<String, Count>,
-    /// The virtual IPs of which it is MASTER.
+    /// The virtual IPs of which the node is MASTER.
     pub(super) holds: BTreeSet<String>,
-    /// It has virtual IPs and holds none, so clients do not reach it.
+    /// The node has virtual IPs and holds none, so clients do not reach it.
     pub(super) is_backup: bool,
     /// A check, a probe or an election has no result yet.
     pub(super) is_undecided: bool,
 }
 
-/// Something that can fail.
+/// A server, listener, instance or service that can fail.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Subject {
     /// The address of a server or a listener.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) address: Option<String>,
-    /// What is wrong with it. A server that an operator has taken out of service has no failure.
+    /// The description of its failure. A server that an operator has taken out of service has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<String>,
     /// It may be added in a failed state, like a backend whose servers are all disabled.
@@ -49,7 +49,7 @@ impl Count {
         (self.errors as f64 / self.requests.max(1) as f64).min(1.0)
     }
 
-    /// Whether chance cannot explain the errors, if `usual` of all requests failed before.
+    /// Whether the errors significantly exceed the share `usual` of requests that failed before.
     fn exceeds(self, usual: f64) -> bool {
         let (requests, share) = (self.requests as f64, (1.5 * usual + 0.02).min(1.0));
         let deviation = (requests * share * (1.0 - share)).sqrt();
@@ -57,7 +57,7 @@ impl Count {
     }
 }
 
-/// Follows one node through a change.
+/// Monitors the health of one node during a change.
 #[derive(Debug)]
 pub(super) struct Monitor {
     baseline: Health,
@@ -71,7 +71,7 @@ pub(super) struct Monitor {
     before: BTreeMap<String, Count>,
     /// The requests since the activation.
     after: BTreeMap<String, Count>,
-    /// The subjects with a new failure, and since when they have it.
+    /// The subjects with a new failure, and when each failure was first seen.
     suspects: BTreeMap<String, Duration>,
 }
 
@@ -98,7 +98,7 @@ impl Monitor {
         &self.latest
     }
 
-    /// The number of requests that it has served since the baseline, with the old files.
+    /// The number of requests that the node has served since the baseline, with the old files.
     pub(super) fn recent_requests(&self) -> u64 {
         self.before.values().map(|it| it.requests).sum()
     }
@@ -117,10 +117,10 @@ impl Monitor {
         }
     }
 
-    /// Takes an observation.
+    /// Records an observation.
     ///
     /// # Errors
-    /// What is worse than before.
+    /// A description of what has become worse.
     pub(super) fn observe(&mut self, health: Health, now: Duration) -> Result<(), String> {
         let sums = if self.is_activated { &mut self.after } else { &mut self.before };
         for (name, count) in &health.counters {
@@ -133,16 +133,16 @@ impl Monitor {
             sum.requests += count.requests - earlier.requests;
             sum.errors += count.errors.saturating_sub(earlier.errors);
         }
-        let result = if self.is_activated { self.judge(&health, now) } else { Ok(()) };
+        let result = if self.is_activated { self.check_subjects(&health, now) } else { Ok(()) };
         self.latest = health;
-        result.and_then(|()| self.judge_errors())
+        result.and_then(|()| self.check_error_rates())
     }
 
     /// Compares the subjects of an observation or a probe with the baseline.
     ///
     /// # Errors
     /// A new failure that has lasted for [`PERSISTENCE`].
-    pub(super) fn judge(&mut self, health: &Health, now: Duration) -> Result<(), String> {
+    pub(super) fn check_subjects(&mut self, health: &Health, now: Duration) -> Result<(), String> {
         let earlier = std::mem::take(&mut self.suspects);
         for (name, subject) in &health.subjects {
             let Some(failure) = &subject.failure else { continue };
@@ -164,7 +164,7 @@ impl Monitor {
         Ok(())
     }
 
-    fn judge_errors(&self) -> Result<(), String> {
+    fn check_error_rates(&self) -> Result<(), String> {
         for (name, count) in &self.after {
             let earlier = [self.baseline.counters.get(name), self.before.get(name)];
             let usual = earlier.into_iter().flatten().map(|it| it.share()).fold(0.0, f64::max);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_an_interrupted_change_are_no_excuse() {
+    fn errors_of_an_interrupted_change_do_not_raise_the_baseline() {
         let mut monitor = Monitor::new(counted(1000, 0), true);
         monitor.observe(counted(2000, 1000), Duration::ZERO).unwrap();
         monitor.observe(counted(2100, 1100), Duration::ZERO).unwrap();

@@ -2,16 +2,18 @@
 //!
 //! The command is the coordinator. It starts `standfast role apply` on each node, directly or through `ssh`.
 //!
-//! | task | module | I/O |
-//! |---|---|---|
-//! | the messages | `protocol` | |
-//! | which file goes where | `placement` | none |
-//! | whether a node is worse than before | `health` | none |
-//! | the order of the steps, and going back | `rollout` | none |
-//! | this machine's files | `sources` | files |
-//! | reaching and locking the nodes | `nodes`, `connection` | processes |
-//! | the output | `report` | terminal |
-//! | the part that runs on each node | `node` | yes |
+//! | module | purpose |
+//! |---|---|
+//! | `options` | the command line |
+//! | `health` | whether a node is worse than before (no I/O) |
+//! | `protocol` | the messages between the coordinator and a node |
+//! | `placement` | which file goes where (no I/O) |
+//! | `rollout` | the order of the steps, and automatic rollback (no I/O) |
+//! | `node` | the process that runs on each node |
+//! | `sources` | this machine's files |
+//! | `connection` | the connection to one node |
+//! | `nodes` | finding and locking all nodes |
+//! | `report` | the output |
 #![forbid(unsafe_code)]
 
 mod connection;
@@ -38,11 +40,12 @@ use self::sources::ThisMachine;
 pub use crate::options::{ApplyOptions, RolloutOptions};
 use inspect::api;
 
-/// How often files are staged at most. A haproxy.cfg names a `crt-list`, that a certificate, and that has a key.
+/// The maximum number of staging rounds. A haproxy.cfg may name a `crt-list`, which names a certificate, which has a
+/// key.
 const MAX_ROUNDS: usize = 10;
 
 /// The result of a run that was not refused, and its message.
-type Ending = (Verdict, String);
+type RunResult = (Verdict, String);
 
 /// `standfast apply`; returns the exit status.
 pub fn apply(options: &ApplyOptions) -> u8 {
@@ -58,27 +61,27 @@ pub fn rollback(options: &RolloutOptions, force: bool) -> u8 {
     finish(report, result)
 }
 
-fn finish(report: Report, result: Result<Ending, String>) -> u8 {
+fn finish(report: Report, result: Result<RunResult, String>) -> u8 {
     let refused = |error| (Verdict::Refused, format!("{error}\nnothing was changed"));
     let (verdict, message) = result.unwrap_or_else(refused);
     report.finish(verdict, &message)
 }
 
-fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<Ending, String> {
+fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<RunResult, String> {
     let (common, by) = (&options.rollout, operator());
     let sources = sources::read(&options.files)?;
     let mut nodes = Nodes::connect(common)?;
     let mut histories = nodes.lock(&by)?;
     let completions = rollout::completions(&histories);
     if !completions.is_empty() && !common.dry_run {
-        nodes.ask(completions)?;
+        nodes.request(completions)?;
         histories = nodes.lock(&by)?;
     }
     let labels = nodes.labels();
     report.progress(&format!("checking on {}", labels.join(", ")));
     let placements = stage(&sources, &mut nodes, common, report)?;
     let requests = (0..labels.len()).map(|it| (it, Request::Review));
-    for (index, response) in nodes.ask(requests.collect())? {
+    for (index, response) in nodes.request(requests.collect())? {
         let Response::Review(review) = response else { return Err(unexpected()) };
         report.add(&labels[index], review, |path| {
             let source = placements[index].get(path)?.source;
@@ -134,7 +137,7 @@ fn try_rollback(
     options: &RolloutOptions,
     force: bool,
     report: &mut Report,
-) -> Result<Ending, String> {
+) -> Result<RunResult, String> {
     let by = operator();
     let mut nodes = Nodes::connect(options)?;
     let mut histories = nodes.lock(&by)?;
@@ -150,7 +153,7 @@ fn try_rollback(
     report.progress(&format!("undoing version {number} by {by}"));
     let requests =
         versions.iter().map(|(at, it)| (*at, Request::ReviewUndo { number: it.number, force }));
-    for (index, response) in nodes.ask(requests.collect())? {
+    for (index, response) in nodes.request(requests.collect())? {
         let Response::Review(review) = response else { return Err(unexpected()) };
         report.add(&labels[index], review, |_| None);
     }
@@ -175,7 +178,7 @@ fn try_rollback(
     }
 }
 
-/// Sends each node its files, until it reads no further one that this machine has.
+/// Sends each node its files, until its configuration reads no further file that this machine has.
 fn stage(
     sources: &[Source],
     nodes: &mut Nodes,
@@ -192,24 +195,24 @@ fn stage(
     };
     let mut views: Vec<_> = nodes.0.iter().enumerate().map(view).collect();
     let mut placements = vec![Placement::new(); views.len()];
-    let mut due: Vec<_> = (0..views.len()).collect();
+    let mut pending: Vec<_> = (0..views.len()).collect();
     for _ in 0..MAX_ROUNDS {
         let mut requests = Vec::new();
-        for index in due {
+        for index in pending {
             let placement = &placements[index];
             sources::check_size(placement.values().map(|it| it.file.content.bytes().len()).sum())?;
             let files =
                 placement.iter().map(|(path, it)| (path.clone(), it.file.clone())).collect();
             requests.push((index, Request::Stage { files }));
         }
-        for (index, response) in nodes.ask(requests)? {
+        for (index, response) in nodes.request(requests)? {
             let Response::Inventory(services) = response else { return Err(unexpected()) };
             views[index].update(services);
         }
         let next = placement::place(sources, &views, &machine)?;
-        due = (0..views.len()).filter(|it| next[*it] != placements[*it]).collect();
+        pending = (0..views.len()).filter(|it| next[*it] != placements[*it]).collect();
         placements = next;
-        if due.is_empty() {
+        if pending.is_empty() {
             for unused in placement::verify(sources, &views, &placements)? {
                 report
                     .progress(&format!("skipping {}: no service reads it", unused.given.display()));
@@ -247,11 +250,11 @@ fn confirm(action: &str) -> Result<(), String> {
     }
 }
 
-fn dry_run() -> Ending {
+fn dry_run() -> RunResult {
     (Verdict::DryRun, "dry run: the checks passed, and nothing was changed".to_owned())
 }
 
-/// Who runs the command, and where.
+/// The user who runs the command, and the host.
 fn operator() -> String {
     let user = sys::users::who(std::process::id(), sys::users::own_ids().0);
     format!("{user} on {}", supervisor::reading::host_id())

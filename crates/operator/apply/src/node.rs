@@ -45,9 +45,9 @@ use inspect::api;
 
 /// The hidden argument, in place of a role's name, that starts this process.
 pub const NODE_WORD: &str = "apply";
-/// The node gives up when the coordinator has been silent for this long.
-const SILENCE: Duration = HEARTBEAT.saturating_mul(6);
-/// How long a lock is awaited. The process of an interrupted run finishes its last request first.
+/// The node exits when the coordinator has sent nothing for this long.
+const IDLE_TIMEOUT: Duration = HEARTBEAT.saturating_mul(6);
+/// How long to wait for the lock. The process of an interrupted run finishes its last request first.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves requests until standard input ends; returns the exit status.
@@ -67,7 +67,7 @@ fn serve() -> io::Result<()> {
     let (mut input, (sender, requests)) = (Lines::new(io::stdin())?, channel());
     std::thread::Builder::new().spawn(move || {
         loop {
-            match input.next(SILENCE) {
+            match input.next(IDLE_TIMEOUT) {
                 Ok(line) if line.is_empty() => {}
                 Ok(line) => drop(sender.send(line)),
                 // A write to the dead connection may block. Every step can be interrupted.
@@ -88,7 +88,7 @@ fn serve() -> io::Result<()> {
     Ok(())
 }
 
-/// What distinguishes this node from others: its boot, and the directory with its sockets.
+/// Identifies this node by its boot id and the directory with its sockets.
 pub(super) fn machine_id() -> String {
     let run = Path::new("/run").metadata().map(|it| (it.dev(), it.ino())).unwrap_or_default();
     format!("{}-{}-{}", sys::clock::boot_id(), run.0, run.1)
@@ -229,7 +229,7 @@ impl Node {
             }
             self.check(index)?;
             let before = service.read(&service.loaded.files, false);
-            // Only a valid configuration tells which of its files are protected.
+            // Only a valid configuration reveals which of its files are protected.
             let read_before = before.writable().filter(|_| before.error.is_none());
             let mut paths: BTreeSet<_> = reading.writable().chain(read_before).cloned().collect();
             paths.extend(earlier(service.kind()).cloned());
@@ -286,7 +286,7 @@ impl Node {
     fn check(&self, index: usize) -> Result<(), String> {
         let refused = |error| format!("the proxy would refuse the configuration:\n{error}");
         let error = self.readings[index].error.as_ref().map(refused);
-        self.services[index].obstacle.clone().or(error).map_or(Ok(()), Err)
+        self.services[index].blocker.clone().or(error).map_or(Ok(()), Err)
     }
 
     fn plan(&self, services: &[usize], presentation: Presentation) -> Result<plan::Plan, Failure> {
@@ -359,18 +359,18 @@ impl Node {
     /// Installs one side of a version, and reloads the services that do not run it yet.
     fn switch(&mut self, number: u64, side: Side, command: &str) -> Result<Switched, String> {
         let change = self.store.change(number)?;
-        let written = change.install(side, |path, it| self.store.rescue(number, path, it))?;
-        let mut due = service::discover(&self.api)?;
-        due.retain(|it| change.missing_in(it.state(), side).is_some());
-        if written > 0 || !due.is_empty() {
+        let written = change.install(side, |path, it| self.store.back_up(number, path, it))?;
+        let mut outdated = service::discover(&self.api)?;
+        outdated.retain(|it| change.missing_in(it.state(), side).is_some());
+        if written > 0 || !outdated.is_empty() {
             self.record(command, number, &change);
         }
         // The daemon goes first if it can, because it may track a backend that the proxy is about to lose.
-        if due.len() > 1 {
-            due.sort_by_cached_key(|it| !it.is_ready(&self.api));
+        if outdated.len() > 1 {
+            outdated.sort_by_cached_key(|it| !it.is_ready(&self.api));
         }
         let mut reloaded = Vec::new();
-        for mut service in due {
+        for mut service in outdated {
             service.reload(&self.api)?;
             if let Some(path) = change.missing_in(service.state(), side) {
                 let (kind, path) = (service.kind(), path.display());
@@ -423,7 +423,7 @@ fn lock(by: &str) -> Result<File, String> {
             Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(50)),
         }
     }
-    // The name is only for the message above, so a full disk is no obstacle.
+    // The name is only used in the message above, so a full disk is not an error.
     let _ = file.set_len(0).and_then(|()| file.write_all(by.as_bytes()));
     Ok(file)
 }

@@ -34,7 +34,7 @@ impl Member {
         self.identity.machine == machine_id()
     }
 
-    /// How `ssh` on another node reaches it.
+    /// The destination with which `ssh` on another node reaches this one.
     fn destination(&self) -> &str {
         match &self.route {
             Route::Ssh(destination) => destination,
@@ -92,7 +92,7 @@ impl Nodes {
             let (label, identity) = (name.clone(), Identity::default());
             self.0.push(Member { label, is_named, route, identity, connection });
         }
-        for (index, response) in self.ask(requests)? {
+        for (index, response) in self.request(requests)? {
             let Response::Identity(identity) = response else { return Err(unexpected()) };
             self.0[index].identity = identity;
         }
@@ -100,8 +100,8 @@ impl Nodes {
         self.0.retain(|it| known.insert(it.identity.machine.clone()));
         for index in 0..self.0.len() {
             let (unique, member) = (self.unique_names(index), &mut self.0[index]);
-            let better = member.identity.names.iter().find(|it| unique.contains(*it));
-            if let Some(name) = better.filter(|_| !member.is_named) {
+            let unique_name = member.identity.names.iter().find(|it| unique.contains(*it));
+            if let Some(name) = unique_name.filter(|_| !member.is_named) {
                 member.label.clone_from(name);
             }
         }
@@ -114,7 +114,7 @@ impl Nodes {
         order.arrange_by_key(|it| &self.0[*it].identity.machine);
         let mut histories = vec![Vec::new(); order.len()];
         for index in order {
-            match self.ask(vec![(index, Request::Lock { by: by.to_owned() })])?.pop() {
+            match self.request(vec![(index, Request::Lock { by: by.to_owned() })])?.pop() {
                 Some((_, Response::History(history))) => histories[index] = history,
                 _ => return Err(unexpected()),
             }
@@ -122,7 +122,7 @@ impl Nodes {
         Ok(histories)
     }
 
-    /// The names that mean this node and no other.
+    /// The names that identify this node and no other.
     pub(super) fn unique_names(&self, index: usize) -> BTreeSet<String> {
         let others = self.0.iter().enumerate().filter(|(at, _)| *at != index);
         let taken: BTreeSet<_> = others.flat_map(|(_, it)| it.names()).collect();
@@ -152,8 +152,8 @@ impl Nodes {
     /// Like [`Self::exchange`], for requests that must all succeed.
     ///
     /// # Errors
-    /// Each distinct error, after the nodes that have it.
-    pub(super) fn ask(
+    /// Each distinct error, prefixed with the nodes that reported it.
+    pub(super) fn request(
         &mut self,
         requests: Vec<(usize, Request)>,
     ) -> Result<Vec<(usize, Response)>, String> {
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_cannot_be_an_option_or_a_command() {
+    fn node_name_cannot_be_an_option_or_a_command() {
         for name in ["", "-oProxyCommand=x", "a b", "a;b", "$(a)"] {
             assert!(route(name).is_err(), "{name}");
         }

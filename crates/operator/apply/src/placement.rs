@@ -17,7 +17,7 @@ use super::protocol::{Inventory, Kind, Listed, NewFile};
 /// A file on the command line.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
-    /// As the operator wrote it.
+    /// The path as the operator wrote it.
     pub(super) given: PathBuf,
     pub(super) absolute: PathBuf,
     /// Its path without symbolic links.
@@ -31,14 +31,14 @@ pub(super) struct Source {
     pub(super) file: NewFile,
 }
 
-/// A node, as far as it matters for placing files.
+/// The properties of a node that matter for placing files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     /// Its name in messages.
     pub(super) label: String,
-    /// The names that mean this node and no other.
+    /// The names that identify this node and no other.
     pub(super) names: BTreeSet<String>,
-    /// The command runs on it.
+    /// The command runs on this node.
     pub(super) is_local: bool,
     /// The result of the last staging.
     pub(super) services: Vec<Inventory>,
@@ -47,7 +47,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Takes the result of a staging.
+    /// Records the result of a staging.
     pub(super) fn update(&mut self, services: Vec<Inventory>) {
         let all = services.iter().flat_map(|it| it.files.iter().chain(&it.folders));
         self.protected.extend(all.filter(|(_, it)| it.is_protected).map(|(path, _)| path.clone()));
@@ -55,7 +55,7 @@ impl Node {
     }
 }
 
-/// What the machine on which the command runs provides.
+/// The machine on which the command runs.
 pub(super) trait Machine {
     /// The file at this path; `None` if there is no regular file.
     ///
@@ -77,7 +77,7 @@ pub(super) trait Machine {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Placed {
     pub(super) file: NewFile,
-    /// The index of its source; `None`: the configuration reads it.
+    /// The index of its source; `None` for a dependency of the configuration.
     pub(super) source: Option<usize>,
 }
 
@@ -101,15 +101,15 @@ pub(super) fn place(
     for source in sources {
         let destinations = nodes.iter().map(|node| destination(source, node));
         let destinations = destinations.collect::<Result<Vec<_>, _>>()?;
-        let addressees = addressees(source, nodes, &destinations, machine);
-        let is_shared = is_shared(source, &destinations, &addressees, machine);
-        rules.push((destinations, addressees, is_shared));
+        let named_nodes = named_nodes(source, nodes, &destinations, machine);
+        let is_shared = is_shared(source, &destinations, &named_nodes, machine);
+        rules.push((destinations, named_nodes, is_shared));
     }
     let mut all = Vec::new();
     for (at, node) in nodes.iter().enumerate() {
         let mut candidates: BTreeMap<&Path, Vec<usize>> = BTreeMap::new();
-        for (index, (destinations, addressees, _)) in rules.iter().enumerate() {
-            let is_allowed = sources[index].node.is_none() || addressees.contains(&at);
+        for (index, (destinations, named_nodes, _)) in rules.iter().enumerate() {
+            let is_allowed = sources[index].node.is_none() || named_nodes.contains(&at);
             if let Some((_, path)) = destinations[at].as_ref().filter(|_| is_allowed) {
                 candidates.entry(path).or_default().push(index);
             }
@@ -138,7 +138,7 @@ pub(super) fn place(
 /// Checks the final result of [`place`]; returns the optional sources that are not used.
 ///
 /// # Errors
-/// A source goes nowhere, or no node runs the service that would read it.
+/// A source has no destination, or no node runs the service that would read it.
 pub(super) fn verify<'a>(
     sources: &'a [Source],
     nodes: &[Node],
@@ -303,12 +303,12 @@ fn suitable_folders<'a>(
     let only = source.absolute.parent().filter(|_| is_live);
     node.services.iter().flat_map(move |service| {
         let suitable = service.folders.iter().filter(move |(path, folder)| {
-            let takes_it = if folder.is_configuration {
+            let is_suitable = if folder.is_configuration {
                 part_of == Some(service.kind)
             } else {
                 is_certificate
             };
-            takes_it && only.is_none_or(|it| it == *path) && !node.protected.contains(*path)
+            is_suitable && only.is_none_or(|it| it == *path) && !node.protected.contains(*path)
         });
         suitable.map(move |(path, _)| (service, path))
     })
@@ -322,7 +322,7 @@ fn has_certificate(source: &Source) -> bool {
 
 /// The nodes that a source names: by `NODE=`, by being this node's own keepalived.conf, by a word of its file name, or
 /// by its directory.
-fn addressees(
+fn named_nodes(
     source: &Source,
     nodes: &[Node],
     destinations: &[Option<Destination<'_>>],
@@ -345,7 +345,7 @@ fn addressees(
 fn is_shared(
     source: &Source,
     destinations: &[Option<Destination<'_>>],
-    addressees: &[usize],
+    named_nodes: &[usize],
     machine: &dyn Machine,
 ) -> bool {
     let of_daemon = destinations.iter().flatten().filter(|(it, _)| it.kind == Kind::Daemon);
@@ -361,7 +361,7 @@ fn is_shared(
         return true;
     }
     // Nodes that run the same file now can share the next one, unless it belongs to one node.
-    let belongs_to_one = !addressees.is_empty()
+    let belongs_to_one = !named_nodes.is_empty()
         || source.real == machine.own_keepalived_conf()
         || mentions(source, machine.name());
     !belongs_to_one && contents.iter().all(|it| *it == contents[0])
@@ -379,7 +379,7 @@ fn mentions(source: &Source, name: &str) -> bool {
         || file.match_indices(name).any(is_word)
 }
 
-/// The service whose main file has content like this.
+/// The service whose configuration language the source is written in.
 fn language(source: &Source) -> Option<Kind> {
     const BLOCKS: [&str; 5] =
         ["global_defs", "vrrp_instance", "virtual_server", "announce_instance", "include"];
@@ -422,11 +422,11 @@ fn add_dependencies(
         // One file may be read under several paths.
         let taken = placement.keys().filter_map(|it| service.files.get(it));
         let taken: BTreeSet<_> = taken.map(|it| &it.real).collect();
-        // The node cannot know what a directory of certificates has here.
+        // The node cannot know the contents of a certificate directory on this machine.
         let folders = service.folders.iter();
         let folders =
             folders.filter(|(path, it)| !it.is_configuration && !node.protected.contains(*path));
-        // A file that it lacks may be such a directory.
+        // A path that the node lacks may be such a directory.
         let missing = service.files.iter().filter(|(_, it)| it.on_disk.is_none());
         let entries: Vec<_> =
             folders.chain(missing).flat_map(|(path, _)| machine.entries(path)).collect();

@@ -22,7 +22,7 @@ use super::health::Health;
 
 /// The version of this protocol. Both sides must have the same one.
 pub(super) const VERSION: u32 = 2;
-/// The longest pause between two lines of the coordinator.
+/// The maximum interval between two lines from the coordinator.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The limit for all files that one node receives, in bytes.
 pub(super) const MAX_FILES: usize = 512 << 20;
@@ -44,7 +44,8 @@ pub(super) enum Request {
     /// Finds the node's services ([`Response::Identity`]). `socket`: the daemon's API, unless it is the default.
     /// `presentation`: how the coordinator shows the node's plans and errors.
     Identify { socket: Option<PathBuf>, presentation: Presentation },
-    /// Locks the node, if it is not locked yet, until the connection ends ([`Response::History`]). `by`: the operator, in words.
+    /// Locks the node until the connection ends, unless it is already locked ([`Response::History`]). `by`: the
+    /// operator's user and host.
     Lock { by: String },
     /// Loads the configuration with these files in place of those on disk ([`Response::Inventory`]). Writes nothing.
     Stage { files: BTreeMap<PathBuf, NewFile> },
@@ -82,7 +83,7 @@ pub(super) enum Response {
     Inventory(Vec<Inventory>),
     Review(Review),
     Prepared {
-        /// The node's health before the change. If this version continues an unfinished one, before that.
+        /// The node's health before the change, or before the unfinished version that this one continues.
         baseline: Health,
         is_continuation: bool,
     },
@@ -90,7 +91,7 @@ pub(super) enum Response {
     Switched(Switched),
 }
 
-/// What identifies a node.
+/// The identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Identity {
     /// Differs between nodes, and is the same for all addresses of one node.
@@ -105,9 +106,9 @@ pub(super) struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Kind {
-    /// It reads haproxy.cfg.
+    /// Reads haproxy.cfg.
     Proxy,
-    /// It reads keepalived.conf.
+    /// Reads keepalived.conf.
     Daemon,
 }
 
@@ -145,7 +146,7 @@ pub(super) struct Listed {
     pub(super) is_protected: bool,
     /// The digest of the file on disk, if there is one.
     pub(super) on_disk: Option<String>,
-    /// The digest of the content that runs, if the service has loaded the file.
+    /// The digest of the loaded content, if the service has loaded the file.
     pub(super) running: Option<String>,
     /// When the certificate in the file on disk expires, in seconds since 1970.
     pub(super) expires: Option<i64>,
@@ -177,7 +178,7 @@ pub(super) struct Header {
     pub(super) number: u64,
     /// Distinguishes versions with the same number, which were applied to different nodes.
     pub(super) id: String,
-    /// The operator, in words.
+    /// The operator's user and host.
     pub(super) by: String,
     /// The other nodes of the change, as they are given to ssh.
     pub(super) others: Vec<String>,

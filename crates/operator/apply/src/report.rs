@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::protocol::Review;
 
-/// How a run has ended.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Verdict {
@@ -60,7 +60,7 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<u64>,
     nodes: Vec<NodePlan>,
-    /// The text of each distinct plan, after the nodes that have it.
+    /// Each distinct plan: the names of its nodes, and its text.
     #[serde(skip)]
     texts: Vec<(String, String)>,
 }

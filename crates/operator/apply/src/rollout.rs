@@ -49,7 +49,7 @@ pub(super) enum Step {
     Done(Outcome),
 }
 
-/// How a run ends. The texts say why.
+/// The outcome of a run. The texts give the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// All nodes have the requested files.
@@ -98,7 +98,7 @@ pub(super) struct Rollout {
     /// When the phase began.
     since: Duration,
     monitors: BTreeMap<Node, Monitor>,
-    /// Since when two nodes hold the same virtual IP.
+    /// When two nodes were first seen to hold the same virtual IP.
     split_since: Option<Duration>,
     /// The nodes that were asked to activate, in that order.
     activated: Vec<Node>,
@@ -175,7 +175,7 @@ impl Rollout {
             (
                 Phase::Probing(_) | Phase::Activating(_) | Phase::Verifying(_) | Phase::Watching,
                 Some(failure),
-            ) => self.go_back(failure),
+            ) => self.start_automatic_rollback(failure),
             (Phase::Probing(node), None) if self.is_waiting(Duration::ZERO, elapsed) => {
                 Step::Send { after: INTERVAL, requests: vec![(node, Request::Probe)] }
             }
@@ -214,11 +214,11 @@ impl Rollout {
             (
                 Phase::Committing | Phase::Reopening | Phase::Restoring | Phase::Closing,
                 Some(error),
-            ) => self.give_up(error),
+            ) => self.end_unfinished(error),
         }
     }
 
-    /// Records responses; returns what is worse than before.
+    /// Records responses; returns a description of what has become worse.
     fn record(&mut self, responses: Vec<(Node, Response)>, now: Duration) -> Option<String> {
         let mut worse = Vec::new();
         for (node, response) in responses {
@@ -232,7 +232,7 @@ impl Rollout {
                 }
                 (Response::Health(health), Some(monitor)) => {
                     let verdict = match self.phase {
-                        Phase::Probing(_) => monitor.judge(&health, now),
+                        Phase::Probing(_) => monitor.check_subjects(&health, now),
                         _ => monitor.observe(health, now),
                     };
                     worse.extend(verdict.err().map(|it| (Some(node), format!("{name}: {it}"))));
@@ -244,7 +244,7 @@ impl Rollout {
                 _ => {}
             }
         }
-        worse.extend(self.split(now).map(|it| (None, it)));
+        worse.extend(self.split_brain(now).map(|it| (None, it)));
         if !self.policy.force {
             return worse.into_iter().next().map(|(_, text)| text);
         }
@@ -257,9 +257,9 @@ impl Rollout {
         None
     }
 
-    /// A virtual IP that several nodes have held for [`PERSISTENCE`], and did not before. No node can see that itself
-    /// if the new file has another VRID.
-    fn split(&mut self, now: Duration) -> Option<String> {
+    /// Reports a virtual IP that several nodes have newly held for [`PERSISTENCE`]. No single node can detect that if
+    /// the new file has another VRID.
+    fn split_brain(&mut self, now: Duration) -> Option<String> {
         if !matches!(self.phase, Phase::Verifying(_) | Phase::Watching) {
             return None;
         }
@@ -287,8 +287,8 @@ impl Rollout {
             Phase::Watching => self.monitors.values().any(|it| it.latest().is_undecided),
             _ => false,
         };
-        let is_open = !self.policy.force && (is_suspect || is_undecided);
-        elapsed < minimum || is_open && elapsed < minimum + EXTENSION
+        let is_inconclusive = !self.policy.force && (is_suspect || is_undecided);
+        elapsed < minimum || is_inconclusive && elapsed < minimum + EXTENSION
     }
 
     /// The nodes by the number of their virtual IPs, and then by their traffic.
@@ -342,7 +342,7 @@ impl Rollout {
 
     /// The node that was changed last may be failing clients now. Nodes that were not changed follow, because their
     /// files may have been edited in place.
-    fn go_back(&mut self, failure: String) -> Step {
+    fn start_automatic_rollback(&mut self, failure: String) -> Step {
         self.progress.push("going back to the previous files".to_owned());
         self.failure = Some(failure);
         let untouched = self.numbers.keys().filter(|it| !self.activated.contains(it));
@@ -359,11 +359,11 @@ impl Rollout {
                 Step::Send { after: Duration::ZERO, requests }
             }
             None if self.unrestored.is_empty() => self.mark(Phase::Closing, State::Undone),
-            None => self.give_up(self.unrestored.join("\n")),
+            None => self.end_unfinished(self.unrestored.join("\n")),
         }
     }
 
-    fn give_up(&mut self, error: String) -> Step {
+    fn end_unfinished(&mut self, error: String) -> Step {
         let failure = self.failure.take().filter(|it| *it != error);
         let lines: Vec<_> = failure.into_iter().chain([error]).collect();
         Step::Done(Outcome::Unfinished(lines.join("\n")))

@@ -14,10 +14,10 @@ pub use self::client::{Api, encoded};
 pub use self::target::Target;
 use crate::host;
 
-/// The API's socket, unless the daemon has a pid file or a name of its own.
+/// The default API socket. A daemon with a custom pid file or an instance name has another.
 pub const SOCKET: &str = "/run/standfast/api.sock";
 
-/// The daemon to ask.
+/// The daemon to query.
 #[derive(Debug, clap::Args)]
 pub struct Daemon {
     /// The daemon's API socket. A daemon with a custom pid file has its socket next to that file
@@ -39,15 +39,10 @@ impl Daemon {
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody listens, or we may not ask.
-    #[error("{}", unreachable(.path, .error))]
-    Connect {
-        /// The socket.
-        path: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
-    /// It stands still.
+    /// No daemon is listening, or permission is denied.
+    #[error("{}", connect_error_message(.path, .error))]
+    Connect { path: PathBuf, error: io::Error },
+    /// The daemon's process is stopped.
     #[error(
         "the daemon is suspended: process {0} was stopped by SIGSTOP or a debugger. Its roles \
          keep their addresses and servers unless they are suspended too.\n\
@@ -57,7 +52,7 @@ pub enum Error {
     /// The connection failed.
     #[error("request to the daemon failed: {0}")]
     Io(#[from] io::Error),
-    /// The answer is invalid.
+    /// The response is invalid.
     #[error("cannot parse the daemon's response (is it running another version?): {0}")]
     Json(#[from] serde_json::Error),
     /// The daemon refused the request.
@@ -69,15 +64,15 @@ pub enum Error {
 }
 
 impl Error {
-    /// No daemon runs that could be asked.
+    /// Whether the error means that no daemon is running.
     pub fn nobody_listens(&self) -> bool {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         matches!(self, Self::Connect { error, .. } if matches!(error.kind(), NotFound | ConnectionRefused))
     }
 }
 
-/// What to do when the socket cannot be reached.
-fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
+/// The error message, with advice, for a socket that cannot be reached.
+fn connect_error_message(socket: &std::path::Path, error: &io::Error) -> String {
     let path = socket.display();
     if error.kind() == io::ErrorKind::NotFound
         && let Some(pid) = target::owner_of(socket)
@@ -111,13 +106,13 @@ fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
     )
 }
 
-/// What runs on this machine, and how it is.
+/// The state and configuration of the services on this machine.
 pub struct Running {
     pub status: Status,
     pub configuration: Configuration,
 }
 
-/// Asks the daemon; where none runs, the proxies.
+/// Queries the daemon, or the proxies if no daemon is running.
 pub fn running(api: &Api) -> Result<Running, Error> {
     match api.read("/v1/status") {
         Ok(status) => Ok(Running { status, configuration: api.read("/v1/configuration")? }),
@@ -145,9 +140,6 @@ pub fn local_status(api: &Api) -> Result<Status, Error> {
 }
 
 /// Parses `30s`, `500ms`, `5m`, `1h`; a number alone is in seconds.
-///
-/// # Errors
-/// A sentence.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -160,14 +152,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     };
     let milliseconds = number.parse::<u64>().ok().and_then(|n| n.checked_mul(scale));
     match milliseconds.map(Duration::from_millis) {
-        Some(time) if time <= LONGEST => Ok(time),
+        Some(time) if time <= MAX_DURATION => Ok(time),
         Some(_) => Err("the maximum is 365 days".to_owned()),
         None => Err("expected a duration such as 30s, 500ms, 5m or 1h".to_owned()),
     }
 }
 
-/// Maximum deadline.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 #[cfg(test)]
 mod tests {

@@ -19,7 +19,7 @@ pub use self::nodes::{Found, Node, is_haproxy, sort};
 pub use self::process::Process;
 pub use self::texts::{CheckEnvironment, Texts};
 
-/// The usual files of this machine, or those that were named, for commands that need what they say.
+/// Loads and checks the named files, or this machine's default ones.
 pub fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
     read_from(paths, &Texts::default(), scope)
 }

@@ -45,13 +45,13 @@ use supervisor::machine::ThisMachine;
 use supervisor::names::MachineNames;
 use supervisor::reading;
 
-use self::proxies::Reading;
+use self::proxies::ParsedConfig;
 use crate::api::{Api, Running};
 use crate::configuration::{CheckEnvironment, Checked, Process, Scope, Texts};
 use crate::terminal::{self, Presentation, painted};
 use crate::{api, configuration};
 
-/// The most lines of text about one subject, and in all.
+/// The maximum number of lines for one subject, and in total.
 const MAX_PER_SUBJECT: usize = 20;
 const MAX_LINES: usize = 100;
 
@@ -63,32 +63,30 @@ const NOT_COMPARED: &str = "not compared: runtime changes, passwords, and the co
 const ROLLBACK: &str = "keepalived.conf errors that the daemon was started with are accepted, though:\n    install \
      the file and run `standfast reload --dry-run`\n";
 
-/// What follows if nodes do not agree on how they speak.
-const UNTIL_ALL: &str =
+/// The consequence of a change after which nodes reject each other's adverts.
+const SPLIT_BRAIN_WARNING: &str =
     "two nodes may be MASTER until all have this change; reload all nodes at the same time";
 
 /// One thing that a reload would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {
-    /// What kind of change it is.
     kind: Kind,
-    /// What it is about: `vrrp_instance VI_1`, `backend api`.
+    /// For example `vrrp_instance VI_1` or `backend api`.
     subject: String,
-    /// What happens, in words. They quote keywords and names, but no values.
+    /// The description. It quotes keywords and names, but no values.
     what: String,
-    /// The same for a terminal, if there are values to show.
+    /// The description for a terminal, if there are values to show.
     #[serde(skip)]
     with_values: Option<String>,
     /// The new line, until [`locate`] has added it to `what`.
     #[serde(skip)]
     span: Option<Span>,
-    /// Clients may notice it.
+    /// Clients may notice the change.
     interrupts: bool,
-    /// What it does to clients is known. It is not, until `interrupts_if` or `harmless_if` says so.
+    /// The effect on clients is known. Set by `interrupts_if` and `harmless_if`.
     judged: bool,
 }
 
-/// What happens to something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Kind {
@@ -123,24 +121,24 @@ impl Change {
         Self::new(Kind::Changed, subject, what)
     }
 
-    /// The same, with this text for a terminal.
-    fn showing(self, with_values: impl Into<String>) -> Self {
+    /// Sets the description for a terminal.
+    fn with_terminal_text(self, with_values: impl Into<String>) -> Self {
         Self { with_values: Some(with_values.into()), ..self }
     }
 
-    /// The same, with both texts changed alike.
+    /// Applies `reword` to both descriptions.
     fn reworded(self, reword: impl Fn(&str) -> String) -> Self {
         let with_values = self.with_values.as_deref().map(&reword);
         Self { what: reword(&self.what), with_values, ..self }
     }
 
-    /// The same, if under this condition clients are known not to notice it.
+    /// Marks the change as harmless to clients, if the condition is true.
     fn harmless_if(mut self, is_harmless: bool) -> Self {
         self.judged |= is_harmless;
         self
     }
 
-    /// The same, if clients may notice it under this condition.
+    /// Marks the change as noticeable to clients, if the condition is true.
     fn interrupts_if(mut self, interrupts: bool) -> Self {
         self.interrupts = interrupts;
         self.judged |= interrupts;
@@ -173,7 +171,7 @@ fn locate(changes: &mut [Change], sources: &SourceMap) {
     }
 }
 
-/// Changes in words, those that clients may notice first; and at last whether there are any of these.
+/// Renders the changes, those that clients may notice first, and a summary line.
 pub fn text(changes: &[Change], presentation: Presentation) -> String {
     let Presentation { colour, values_in_output, .. } = presentation;
     let mut out = String::new();
@@ -256,8 +254,10 @@ pub fn of_files(
         let lines = found.unreadable.iter().map(|(it, why)| format!("{}: {why}\n", it.display()));
         return Err(Failure::Files(lines.collect()));
     }
-    let mut errors: String =
-        nodes.iter().map(|node| broken(node, running.as_ref().ok(), presentation)).collect();
+    let mut errors: String = nodes
+        .iter()
+        .map(|node| refusing_errors(node, running.as_ref().ok(), presentation))
+        .collect();
     if !errors.is_empty() {
         errors += "a reload would be refused; run `standfast check` to see all findings\n";
         let has_reloaded = running.as_ref().is_ok_and(|it| it.configuration.generation > 1);
@@ -292,8 +292,8 @@ pub fn of_files(
     Ok(Plan { changes, notes })
 }
 
-/// What a reload of these files would do to the daemon that answers there. Nothing, if they cannot be compared.
-/// `settings`: what the daemon has found changed. Masked, two secrets may look the same.
+/// What a reload would change in the daemon at `api`; `None` if the files cannot be compared. `settings` are the
+/// changes that the daemon has found itself, because two masked secrets may look the same.
 pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec<Change>> {
     let running = api::running(api).ok()?;
     let id = running.configuration.config_id.as_deref();
@@ -333,20 +333,22 @@ pub(crate) fn of_proxy_reloads(api: &Api) -> String {
 fn runtime_changes(nodes: &[Checked], running: &Running) -> Option<Vec<Change>> {
     let mut all = Vec::new();
     for file in nodes.iter().filter_map(|node| node.proxy.as_ref()) {
-        if let Some((config, now)) = file.config.as_ref().zip(proxy_of(Some(&file.path), running)) {
-            let changes = control::proxies::runtime_changes(now.pid)?;
+        if let Some((config, proxy)) = file.config.as_ref().zip(proxy_of(Some(&file.path), running))
+        {
+            let changes = control::proxies::runtime_changes(proxy.pid)?;
             let dropped = proxy_admin::reload::changes::dropped_by(Config::clone(config), changes);
-            all.extend(proxies::dropped(&dropped, now));
+            all.extend(proxies::dropped(&dropped, proxy));
         }
     }
     Some(all)
 }
 
-/// What the supervisor runs of this module.
+/// The functions of this module that the supervisor calls.
 pub const PLANNER: Planner =
     Planner { changed_settings: settings, password_digests: blocks::password_digests };
 
-/// The daemon's part of [`of_reload`]: it has the secrets, and leaves to its client what depends on the state.
+/// The daemon's part of [`of_reload`]. It has the secrets, and leaves the effects that depend on the state to its
+/// client.
 fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
     let changes = between(old, new, &Status::default()).into_iter();
     changes
@@ -360,7 +362,11 @@ fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
 }
 
 /// The errors in a node's files for which a reload is refused.
-fn broken(node: &Checked, running: Option<&Running>, presentation: Presentation) -> String {
+fn refusing_errors(
+    node: &Checked,
+    running: Option<&Running>,
+    presentation: Presentation,
+) -> String {
     fn errors<L: Language>(
         all: &[findings::Finding<L>],
         known: &[String],
@@ -388,7 +394,7 @@ fn broken(node: &Checked, running: Option<&Running>, presentation: Presentation)
     failover.into_iter().chain(proxy).collect()
 }
 
-/// The errors of the keepalived.conf that runs: they may stay.
+/// The errors of the running keepalived.conf, which a reload tolerates.
 fn known_errors(running: &Configuration) -> Vec<String> {
     let Some((main, loaded)) = load(&running.files, running.config_id.as_deref()) else {
         return Vec::new();
@@ -468,27 +474,27 @@ fn of_proxy(
             return changes;
         }
     };
-    let before = Reading::new(&old);
+    let before = ParsedConfig::new(&old);
     changes.extend(proxies::in_use(&before, config));
     changes.extend(proxies::missing_root(&before, config));
     if old != new {
-        changes.extend(proxies::compare(&before, &Reading::new(&new), config, proxy));
+        changes.extend(proxies::compare(&before, &ParsedConfig::new(&new), config, proxy));
     }
     changes.extend(proxies::resolved(&before, config, proxy));
     locate(&mut changes, &config.sources);
     changes
 }
 
-/// The proxy that a file is for: the one that has read a file of this path, or else of this name, or else any.
+/// The proxy that a file belongs to: the one that has read a file with this path, or else with this name, or else any.
 fn proxy_of<'r>(path: Option<&Path>, running: &'r Running) -> Option<&'r ProxyStatus> {
     let distance = |proxy: &&ProxyStatus| {
-        let of_it = running.configuration.proxies.iter().filter(|it| it.pid == proxy.pid);
-        let read = of_it.flat_map(|it| &it.files).map(|it| Path::new(&it.path));
+        let configurations = running.configuration.proxies.iter().filter(|it| it.pid == proxy.pid);
+        let read = configurations.flat_map(|it| &it.files).map(|it| Path::new(&it.path));
         let differs =
             |it: &Path| (Some(it) != path, it.file_name() != path.and_then(Path::file_name));
         read.map(differs).min().unwrap_or((true, true))
     };
-    // During a restart there may be two; the one that goes does not reload.
+    // During a restart there may be two proxies; the stopping one does not reload.
     running.status.proxies.iter().filter(|it| !it.stopping && !it.silent).min_by_key(distance)
 }
 
@@ -519,7 +525,7 @@ fn failover(running: &Configuration, new: &[ConfigurationFile], status: &Status)
     between_files(old, &new.iter().map(mask).collect::<Vec<_>>(), id, status, Vec::new())
 }
 
-/// `settings`: what the daemon has found changed.
+/// `settings` are the changes that the daemon has found itself.
 fn between_files(
     old: &[ConfigurationFile],
     new: &[ConfigurationFile],
@@ -540,7 +546,7 @@ fn between_files(
         (tree, model, sources)
     });
     let mut changes = between(&old, &new, status);
-    // What a priority or a weight does depends on the state.
+    // The effect of a priority or a weight depends on the state.
     let is_known = (old.vrrp.is_empty() || status.failover.is_some())
         && (old.virtual_servers.is_empty() || status.balancing.is_some());
     for change in &mut changes {
@@ -562,7 +568,7 @@ pub fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> {
     let mut changes = routers::compare(old, new, status.failover.as_ref());
     changes.extend(routers::no_longer_announced(old, new, status.failover.as_ref()));
     changes.extend(servers::compare(old, new, status.balancing.as_ref()));
-    // What goes and comes with instances and servers is told with them.
+    // Settings that derive from instances and servers are reported with those.
     let others = |model: &Model| Model {
         vrrp: Vec::new(),
         address_vmacs: Vec::new(),
@@ -582,10 +588,10 @@ fn model(files: &[ConfigurationFile], id: Option<&str>) -> Model {
     keepalived_conf::lower::consume(loaded.tree, &MachineNames::default()).model
 }
 
-/// Reads files as the API tells them; the first is the main one.
+/// Loads files as the API reports them; the first is the main file.
 fn load<'f>(files: &'f [ConfigurationFile], id: Option<&str>) -> Option<(&'f Path, Loaded)> {
     let main = Path::new(&files.first()?.path);
-    // Included files were found from its folder, and in memory a relative path would begin at `/`.
+    // Includes were resolved from the main file's directory, but in memory a relative path would start at `/`.
     let here = RealFiles.current_dir();
     let add = |all: MemoryFiles, it: &ConfigurationFile| all.with(here.join(&it.path), &*it.text);
     let all = files.iter().fold(MemoryFiles::new(), add);
@@ -604,17 +610,17 @@ mod tests {
                           virtual_server 198.51.100.1 80 {\n lb_kind NAT\n real_server 10.0.0.1 80 {\n }\n \
                           real_server 10.0.0.2 80 {\n }\n}\n";
 
-    fn told(after: &str, state: State) -> Vec<String> {
+    fn plan_lines(after: &str, state: State) -> Vec<String> {
         let changes = planned(after, state, 120);
         changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
     }
 
-    /// `heard`: the priority in the last advert of the other node.
-    fn planned(after: &str, state: State, heard: u8) -> Vec<Change> {
+    /// `advertised`: the priority in the last advert of the other node.
+    fn planned(after: &str, state: State, advertised: u8) -> Vec<Change> {
         let file = |text: &str| [ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
         let other = Peer {
             address: [192, 0, 2, 2].into(),
-            priority: Some(heard),
+            priority: Some(advertised),
             interval: None,
             heard_ago: None,
             configured: false,
@@ -641,42 +647,46 @@ mod tests {
     #[test]
     fn a_priority_may_move_the_address() {
         let higher = BEFORE.replace("priority 100", "priority 150");
-        let said =
+        let output =
             "priority 100 → 150: it takes over the addresses from 192.0.2.2 (a short failover)";
-        assert_eq!(told(&higher, State::Backup), [format!("! vrrp_instance A: {said}")]);
+        assert_eq!(plan_lines(&higher, State::Backup), [format!("! vrrp_instance A: {output}")]);
         let kept = "~ vrrp_instance A: priority 100 → 150";
-        assert_eq!(told(&higher, State::Master), [kept]);
+        assert_eq!(plan_lines(&higher, State::Master), [kept]);
         let never = higher.replace("priority 150", "priority 150\n nopreempt");
         let kept =
             ["~ vrrp_instance A: priority 100 → 150", "+ vrrp_instance A: `nopreempt` is new"];
-        assert_eq!(told(&never, State::Backup), kept);
+        assert_eq!(plan_lines(&never, State::Backup), kept);
         let lower = BEFORE.replace("priority 100", "priority 90");
         assert!(
-            told(&lower, State::Master)[0].starts_with("! vrrp_instance A: priority 100 → 90: ")
+            plan_lines(&lower, State::Master)[0]
+                .starts_with("! vrrp_instance A: priority 100 → 90: ")
         );
     }
 
     #[test]
-    fn another_id_makes_a_second_master_of_a_backup() {
-        let said = told(&BEFORE.replace("id 51", "id 52"), State::Backup);
-        assert!(said[0].starts_with('!') && said[0].ends_with(UNTIL_ALL), "{said:?}");
+    fn new_vrid_warns_of_two_masters() {
+        let output = plan_lines(&BEFORE.replace("id 51", "id 52"), State::Backup);
+        assert!(
+            output[0].starts_with('!') && output[0].ends_with(SPLIT_BRAIN_WARNING),
+            "{output:?}"
+        );
         let elsewhere = planned(&BEFORE.replace("100.2\n", "100.2 dev lo\n"), State::Master, 0);
         assert!(text(&elsewhere, Presentation::default()).ends_with("was not checked\n"));
     }
 
     #[test]
-    fn the_last_advert_of_a_backup_promises_nothing() {
+    fn last_advert_of_a_backup_does_not_prove_a_change_harmless() {
         let lower = BEFORE.replace("priority 100", "priority 90");
-        for (heard, end) in [(0, "clients may notice 1 change\n"), (40, "was not checked\n")] {
-            let told = text(&planned(&lower, State::Master, heard), Presentation::default());
-            assert!(told.ends_with(end), "{told}");
+        for (advertised, end) in [(0, "clients may notice 1 change\n"), (40, "was not checked\n")] {
+            let output = text(&planned(&lower, State::Master, advertised), Presentation::default());
+            assert!(output.ends_with(end), "{output}");
         }
     }
 
     #[test]
-    fn lines_count_for_the_id_that_the_daemon_has() {
+    fn conditional_lines_use_the_config_id_of_the_daemon() {
         let after = BEFORE.replace("priority 100", "@main priority 150\n@^main priority 100");
-        assert_eq!(told(&after, State::Master), ["~ vrrp_instance A: priority 100 → 150"]);
+        assert_eq!(plan_lines(&after, State::Master), ["~ vrrp_instance A: priority 100 → 150"]);
     }
 
     #[test]
@@ -695,9 +705,10 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_different_changes_nothing() {
+    fn comments_and_spacing_are_no_change() {
         assert!(
-            told(&BEFORE.replace(" priority", "  # a word\n\tpriority"), State::Master).is_empty()
+            plan_lines(&BEFORE.replace(" priority", "  # a word\n\tpriority"), State::Master)
+                .is_empty()
         );
         assert_eq!(text(&[], Presentation::default()), "nothing would change\n");
     }
@@ -712,79 +723,82 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_promised_of_what_is_not_examined() {
+    fn unexamined_change_is_reported_as_not_checked() {
         let changes =
             [Change::added("a", "new").harmless_if(true), Change::changed("b", "settings change")];
         assert!(text(&changes[..1], Presentation::default()).ends_with("nothing is interrupted\n"));
         assert!(text(&changes, Presentation::default()).ends_with("was not checked\n"));
-        let wider = told(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
+        let wider = plan_lines(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
         assert_eq!(wider, ["~ vrrp_instance A: virtual_ipaddress 198.51.100.2 → 198.51.100.2/24"]);
-        let more = told(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
+        let more = plan_lines(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
         assert!(more.iter().any(|line| line.contains("Keepalived node may reject")), "{more:?}");
     }
 
     #[test]
     fn each_line_of_an_address_counts() {
-        let said = ["~ vrrp_instance A: virtual_ipaddress 198.51.100.2 → 198.51.100.2 no_track"];
-        assert_eq!(told(&BEFORE.replace("100.2\n", "100.2 no_track\n"), State::Master), said);
+        let output = ["~ vrrp_instance A: virtual_ipaddress 198.51.100.2 → 198.51.100.2 no_track"];
+        assert_eq!(
+            plan_lines(&BEFORE.replace("100.2\n", "100.2 no_track\n"), State::Master),
+            output
+        );
         let second = "priority 100\n virtual_ipaddress_excluded {\n 198.51.100.2 dev lo\n }";
-        let said = ["+ vrrp_instance A: `virtual_ipaddress_excluded 198.51.100.2 dev lo` is new"];
-        assert_eq!(told(&BEFORE.replace("priority 100", second), State::Master), said);
+        let output = ["+ vrrp_instance A: `virtual_ipaddress_excluded 198.51.100.2 dev lo` is new"];
+        assert_eq!(plan_lines(&BEFORE.replace("priority 100", second), State::Master), output);
     }
 
     #[test]
-    fn only_what_is_known_to_be_harmless_is_promised() {
-        for (from, to, is_promised) in [
+    fn only_known_harmless_changes_are_reported_as_harmless() {
+        for (from, to, is_harmless) in [
             ("instance A", "instance B", true),
             ("priority 100", "priority 150", true),
             ("10.0.0.", "10.0.1.", false),
             (" priority", " virtual_ipaddress_excluded {\n 198.51.100.3\n }\n priority", false),
         ] {
-            let said = text(
+            let output = text(
                 &planned(&BEFORE.replace(from, to), State::Master, 0),
                 Presentation::default(),
             );
-            assert_eq!(said.ends_with("nothing is interrupted\n"), is_promised, "{said}");
+            assert_eq!(output.ends_with("nothing is interrupted\n"), is_harmless, "{output}");
         }
     }
 
     #[test]
-    fn nothing_is_promised_while_a_role_does_not_answer() {
+    fn effect_is_not_checked_while_a_role_does_not_respond() {
         let file = |text: &str| [ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
         let old = Configuration { files: file(BEFORE).into(), ..Configuration::default() };
         let new = file(&BEFORE.replace("priority 100", "priority 50"));
-        let said = text(&failover(&old, &new, &Status::default()), Presentation::default());
-        assert!(said.ends_with("was not checked\n"), "{said}");
+        let output = text(&failover(&old, &new, &Status::default()), Presentation::default());
+        assert!(output.ends_with("was not checked\n"), "{output}");
     }
 
     #[test]
-    fn nothing_is_promised_of_a_new_instance() {
+    fn effect_of_a_new_instance_is_not_checked() {
         let new = "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n}\n";
-        let said =
+        let output =
             text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), Presentation::default());
-        assert!(said.starts_with("+ vrrp_instance B") && said.ends_with("was not checked\n"));
+        assert!(output.starts_with("+ vrrp_instance B") && output.ends_with("was not checked\n"));
     }
 
     #[test]
-    fn nothing_is_promised_of_a_new_virtual_server() {
+    fn effect_of_a_new_virtual_server_is_not_checked() {
         let new = "virtual_server 198.51.100.1 443 {\n real_server 10.0.0.1 443 {\n }\n}\n";
-        let said =
+        let output =
             text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), Presentation::default());
-        assert!(said.starts_with("+ virtual_server") && said.ends_with("was not checked\n"));
+        assert!(output.starts_with("+ virtual_server") && output.ends_with("was not checked\n"));
     }
 
     #[test]
-    fn the_last_weight_that_becomes_0_interrupts() {
+    fn setting_all_weights_to_0_interrupts() {
         let drained = |count| BEFORE.replacen("80 {\n }", "80 {\n weight 0\n }", count);
         let one = "~ virtual_server 198.51.100.1:80: real_server 10.0.0.1:80: weight 1 → 0";
-        assert_eq!(told(&drained(1), State::Master), [one]);
+        assert_eq!(plan_lines(&drained(1), State::Master), [one]);
         let all =
             "! virtual_server 198.51.100.1:80: no real server is left to accept new connections";
-        assert_eq!(told(&drained(2), State::Master).last().unwrap(), all);
+        assert_eq!(plan_lines(&drained(2), State::Master).last().unwrap(), all);
     }
 
     #[test]
-    fn a_real_server_that_is_down_is_not_left() {
+    fn removing_the_last_server_that_is_up_interrupts() {
         use control::balancing::{RealServer, VirtualServer, Weight};
 
         let weight = Weight { configured: 1, ..Weight::default() };
@@ -794,31 +808,35 @@ mod tests {
             real_servers: vec![down],
             ..VirtualServer::default()
         };
-        let now = Balancing { virtual_servers: vec![service], ..Balancing::default() };
+        let state = Balancing { virtual_servers: vec![service], ..Balancing::default() };
         let read = |text: &str| {
             model(&[ConfigurationFile { path: "/k.conf".into(), text: text.into() }], None)
         };
         let fewer = BEFORE.replace(" real_server 10.0.0.2 80 {\n }\n", "");
-        let changes = servers::compare(&read(BEFORE), &read(&fewer), Some(&now));
+        let changes = servers::compare(&read(BEFORE), &read(&fewer), Some(&state));
         assert!(changes.iter().any(|it| it.interrupts), "{changes:?}");
     }
 
     #[test]
-    fn addresses_and_servers_that_go_are_named() {
+    fn removed_addresses_and_servers_are_named() {
         let moved = BEFORE.replace(" 198.51.100.2\n", "")
             + "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n virtual_ipaddress {\n 198.51.100.2\n }\n}\n";
-        let said = told(&moved, State::Master);
+        let output = plan_lines(&moved, State::Master);
         assert!(
-            said.contains(&"! vrrp_instance A: 198.51.100.2 moves to B".to_owned()),
-            "{said:?}"
+            output.contains(&"! vrrp_instance A: 198.51.100.2 moves to B".to_owned()),
+            "{output:?}"
         );
         let elsewhere = BEFORE.replace("198.51.100.2\n", "198.51.100.2 use_vmac\n");
-        let said = told(&elsewhere, State::Master);
-        assert_eq!(said, ["~ vrrp_instance A: 198.51.100.2 moves from eth0 to vrrp.51"]);
+        let output = plan_lines(&elsewhere, State::Master);
+        assert_eq!(output, ["~ vrrp_instance A: 198.51.100.2 moves from eth0 to vrrp.51"]);
         let fewer = BEFORE.replace(" real_server 10.0.0.2 80 {\n }\n", "");
-        let said = told(&fewer, State::Master);
-        assert_eq!(said, ["- virtual_server 198.51.100.1:80: real_server 10.0.0.2:80 is removed"]);
-        let gone = told(BEFORE.split_at(BEFORE.find("virtual_server").unwrap()).1, State::Master);
+        let output = plan_lines(&fewer, State::Master);
+        assert_eq!(
+            output,
+            ["- virtual_server 198.51.100.1:80: real_server 10.0.0.2:80 is removed"]
+        );
+        let gone =
+            plan_lines(BEFORE.split_at(BEFORE.find("virtual_server").unwrap()).1, State::Master);
         assert!(gone[0].starts_with("! vrrp_instance A: removed"), "{gone:?}");
     }
 }

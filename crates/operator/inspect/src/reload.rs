@@ -15,17 +15,17 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Reloads, or only shows what would happen.
 pub fn reload(target: Target, dry_run: bool, presentation: Presentation) -> Result<String, Error> {
-    let order = json!({ "dry_run": dry_run });
+    let body = json!({ "dry_run": dry_run });
     let api = target.api()?;
-    let begun = Timestamp::now();
-    let answer = api.ask_steadily("POST", "/v1/reload", Some(&order), TIMEOUT).map_err(
+    let started = Timestamp::now();
+    let response = api.ask_steadily("POST", "/v1/reload", Some(&body), TIMEOUT).map_err(
         |error| match error.nobody_listens() {
-            true => Error::Refused(format!("{}{error}", waiting_for_the_proxy())),
+            true => Error::Refused(format!("{}{error}", proxy_reload_warning())),
             false => error,
         },
     )?;
-    let mut verdict: Verdict = answer.value(&[200, 422])?;
-    // They quote no values.
+    let mut verdict: Verdict = response.value(&[200, 422])?;
+    // The settings contain no configuration values.
     let settings = std::mem::take(&mut verdict.settings);
     let shows_values = match verdict.refused {
         Some(_) => presentation.values_in_errors,
@@ -38,42 +38,46 @@ pub fn reload(target: Target, dry_run: bool, presentation: Presentation) -> Resu
     let refused = error.or(refused);
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
     let of_proxy = if dry_run { plan::of_proxy_reloads(&api) } else { String::new() };
-    let told = format!("{difference}{warnings}{}{of_proxy}", waiting_for_the_proxy());
+    let output = format!("{difference}{warnings}{}{of_proxy}", proxy_reload_warning());
     match (refused, dry_run) {
         (None, false) => {
-            let dropped =
-                if difference.is_empty() { String::new() } else { dropped_orders(&api, begun) };
+            let dropped = if difference.is_empty() {
+                String::new()
+            } else {
+                dropped_overrides(&api, started)
+            };
             let missing = api.read("/v1/status").map(|it| failed_tracking(&it)).unwrap_or_default();
-            Ok(format!("{told}{dropped}{missing}reloaded (generation {generation})\n"))
+            Ok(format!("{output}{dropped}{missing}reloaded (generation {generation})\n"))
         }
         (None, true) if difference.is_empty() && settings.is_empty() => {
-            Ok(format!("{told}the configuration has not changed\n"))
+            Ok(format!("{output}the configuration has not changed\n"))
         }
         (None, true) => {
             let changes = plan::of_reload(&api, settings);
             let effects = changes.map_or(String::new(), |it| plan::text(&it, presentation));
-            Ok(format!("{told}{effects}the reload would be accepted\n"))
+            Ok(format!("{output}{effects}the reload would be accepted\n"))
         }
-        (Some(reason), _) if incomplete => {
-            Err(Error::InVain(format!("{told}generation {generation} was accepted, but {reason}")))
-        }
+        (Some(reason), _) if incomplete => Err(Error::InVain(format!(
+            "{output}generation {generation} was accepted, but {reason}"
+        ))),
         (Some(reason), _) => Err(Error::Refused(format!(
-            "{told}reload refused, generation {generation} stays active: {reason}"
+            "{output}reload refused, generation {generation} stays active: {reason}"
         ))),
     }
 }
 
-/// A line for each order for a real server that a reload has ended since then. If the file only calls the server
-/// otherwise, it has clients again.
-fn dropped_orders(api: &Api, since: Timestamp) -> String {
-    // The reload has succeeded, whatever becomes of this question.
+/// A line for each override of a real server that a reload has dropped since then. If the file only renames the server,
+/// it gets clients again.
+fn dropped_overrides(api: &Api, since: Timestamp) -> String {
+    // The reload has succeeded, even if this request fails.
     let History { events } = api.read("/v1/history").unwrap_or_default();
     let records = events.into_iter().map(|event| event.record);
     let dropped = records.filter(|it| it.kind == "override-dropped" && it.time >= since);
     dropped.map(|it| format!("! {}\n", it.message)).collect()
 }
 
-/// A line if the file tracks a proxy and none answers. Who goes on to the other node would leave nobody with the address.
+/// A warning if the file tracks a proxy and none responds. Reloading the other node too would leave no node with the
+/// address.
 fn failed_tracking(status: &Status) -> &'static str {
     let mut trackers = status.failover.iter().flat_map(|it| &it.trackers);
     match status.proxies.iter().all(|it| it.silent) && trackers.any(|it| it.kind == "proxy") {
@@ -86,7 +90,7 @@ fn failed_tracking(status: &Status) -> &'static str {
 }
 
 /// A warning if files of a proxy were changed: the operator may expect this command to reload them too.
-fn waiting_for_the_proxy() -> String {
+fn proxy_reload_warning() -> String {
     let paths = proxies::changed_files();
     let verb = match paths.len() {
         0 => return String::new(),
@@ -108,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tracked_proxy_that_does_not_run_is_told() {
+    fn tracked_proxy_that_is_not_running_is_reported() {
         let trackers = vec![Tracker { kind: "proxy".into(), ..Tracker::default() }];
         let failover = Some(Snapshot { trackers, ..Snapshot::default() });
         let mut status = Status { failover, ..Status::default() };

@@ -9,7 +9,7 @@ use findings::files::{FileSystem as _, RealFiles};
 use proxy_master::options as haproxy;
 use supervisor::{machine, options as keepalived};
 
-/// Where the originals and we find the options of their services.
+/// The directories with the options of both the original services and ours.
 pub(crate) const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
 const UNITS: &str = "/etc/systemd/system";
 const GENERATED: &str = "/run/systemd/generator.early";
@@ -17,7 +17,7 @@ const QUOTES: [char; 2] = ['"', '\''];
 const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
 
-/// keepalived.conf
+/// The path of keepalived.conf.
 pub fn failover() -> PathBuf {
     of_failover(&settings("standfast", "keepalived"))
 }
@@ -27,29 +27,29 @@ pub fn config_id(file: &Path) -> Option<String> {
     id_of_failover(&settings("standfast", "keepalived"), file)
 }
 
-/// haproxy.cfg, and what is read with it.
+/// The path of haproxy.cfg, and the other files and directories of `-f`.
 pub fn proxy() -> Vec<PathBuf> {
     of_proxy(&settings("standfast-proxy", "haproxy"))
 }
 
-/// A variable as the proxy's service has it, for `${NAME}` in haproxy.cfg.
+/// The value of a variable in the proxy's service, for `${NAME}` in haproxy.cfg.
 pub fn proxy_variable(name: &str) -> Option<String> {
     value(&settings("standfast-proxy", "haproxy"), name).map(str::to_owned)
 }
 
-/// The files that the service of an `original` program reads with what was written for these services.
+/// The configuration files that the `original` program reads with the settings of these services.
 pub(crate) fn files(services: &[&str], original: &str) -> Vec<PathBuf> {
     let settings = settings_of(services, original);
     if original == "haproxy" { of_proxy(&settings) } else { vec![of_failover(&settings)] }
 }
 
-/// Those of our services and the originals' that start with the machine.
+/// Those of our services and the original ones that are enabled at boot.
 pub(crate) fn enabled() -> BTreeSet<String> {
     let names = ["keepalived", "standfast", "haproxy", "standfast-proxy"];
     all_enabled().into_iter().filter(|it| names.contains(&it.as_str())).collect()
 }
 
-/// Services that start with the machine. In a container nothing does, whatever is installed.
+/// The services that are enabled at boot. A container has none, whatever is installed.
 pub(crate) fn all_enabled() -> BTreeSet<String> {
     if !has_systemd() {
         return BTreeSet::new();
@@ -64,8 +64,8 @@ pub(crate) fn all_enabled() -> BTreeSet<String> {
         .collect()
 }
 
-/// Whether the proxy's service makes this folder when it starts.
-pub(crate) fn makes(folder: &Path) -> bool {
+/// Whether the proxy's service creates this directory when it starts.
+pub(crate) fn creates_directory(folder: &Path) -> bool {
     has_systemd() && ["/run/haproxy", "/var/run/haproxy"].map(Path::new).contains(&folder)
 }
 
@@ -74,31 +74,32 @@ pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// The administrator's own unit of a service, as `systemctl edit --full` writes it; mostly there is none.
+/// The administrator's own unit of a service, as `systemctl edit --full` writes it; usually empty.
 pub(crate) fn unit(service: &str) -> String {
     sys::fsafe::text_or_empty(format!("{UNITS}/{service}.service"))
 }
 
-/// The unit that a package, or `make install`, has brought.
-fn shipped(service: &str) -> String {
+/// The unit that a package or `make install` has installed.
+fn packaged_unit(service: &str) -> String {
     let read =
         |folder| fs::read_to_string(format!("{folder}/systemd/system/{service}.service")).ok();
     ["/usr/local/lib", "/usr/lib", "/lib"].into_iter().find_map(read).unwrap_or_default()
 }
 
-/// Whether the administrator has made `name` another name of `service`. Then what is said of one holds for both.
+/// Whether the administrator has made `name` an alias of `service`, so that both share their settings.
 pub(crate) fn is_alias(name: &str, service: &str) -> bool {
     let target = fs::read_link(format!("{UNITS}/{name}.service"));
     target.is_ok_and(|it| it.ends_with(format!("{service}.service")))
 }
 
-/// Whether `name` means `service` to systemd: by [`is_alias`], or by `standfast-generator`, which leaves out the settings.
-pub(crate) fn answers_to(service: &str, name: &str) -> bool {
+/// Whether systemd resolves `name` to `service`: by [`is_alias`], or by `standfast-generator`, which omits the
+/// settings.
+pub(crate) fn resolves_to(service: &str, name: &str) -> bool {
     is_alias(name, service) || Path::new(&format!("{GENERATED}/{name}.service")).is_symlink()
 }
 
-/// What `systemctl edit` has added to a service.
-pub(crate) fn added(service: &str) -> String {
+/// The drop-in files that `systemctl edit` has added to a service.
+pub(crate) fn drop_ins(service: &str) -> String {
     let folder = fs::read_dir(format!("{UNITS}/{service}.service.d"));
     let files = folder.into_iter().flatten().flatten().map(|it| it.path());
     let files: BTreeSet<_> =
@@ -106,44 +107,45 @@ pub(crate) fn added(service: &str) -> String {
     joined(files)
 }
 
-/// The texts of those files that can be read, one after the other.
+/// The concatenated texts of the readable files.
 fn joined(files: impl IntoIterator<Item = PathBuf>) -> String {
     let texts = files.into_iter().map(sys::fsafe::text_or_empty);
     texts.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
-/// The settings of that one of two services that this machine uses.
+/// The settings of whichever of the two services this machine uses.
 fn settings(own: &str, original: &str) -> String {
     match [own, original].into_iter().find(|it| enabled().contains(*it)) {
         Some(service) => settings_of(&[service], original),
         None if machine::has_original(original) => settings_of(&[own], original),
-        // Without the original program its service may be ours.
+        // If the original program is not installed, its service may run ours.
         None => settings_of(&[original, own], original),
     }
 }
 
-/// The units of these services, and their files of variables: the later counts more.
+/// The units of these services, followed by their environment files. Later assignments win.
 fn settings_of(services: &[&str], original: &str) -> String {
     let units = units(services, original);
     format!("{units}\n{}", variables_of(&units, original)).replace("\\\n", " ")
 }
 
-/// What the files of variables of a service say.
+/// The text of a service's environment files.
 pub(crate) fn variables(service: &str, original: &str) -> String {
     variables_of(&units(&[service], original), original).replace("\\\n", " ")
 }
 
 /// The original's unit if it is among these services, and what the administrator has written for them.
 fn units(services: &[&str], original: &str) -> String {
-    // That of RHEL and Fedora reads /etc/haproxy/conf.d too.
-    let is_in_force = services.contains(&original) && unit(original).is_empty();
-    let first = is_in_force.then(|| specified(&shipped(original), original));
-    let written = services.iter().map(|it| specified(&[unit(it), added(it)].join("\n"), it));
+    // The unit of RHEL and Fedora also reads /etc/haproxy/conf.d.
+    let is_active = services.contains(&original) && unit(original).is_empty();
+    let first = is_active.then(|| expand_specifiers(&packaged_unit(original), original));
+    let written =
+        services.iter().map(|it| expand_specifiers(&[unit(it), drop_ins(it)].join("\n"), it));
     first.into_iter().chain(written).collect::<Vec<_>>().join("\n")
 }
 
 /// A unit with the usual specifiers of systemd replaced. Others stay, and so does `%%`.
-fn specified(unit: &str, service: &str) -> String {
+fn expand_specifiers(unit: &str, service: &str) -> String {
     let replaced = |part: &str| {
         part.replace("%n", "%N.service")
             .replace("%N", service)
@@ -190,9 +192,9 @@ fn of_proxy(settings: &str) -> Vec<PathBuf> {
     }
 }
 
-/// The options of the administrator's `ExecStart=`, or else the `usual` ones, with the words of their variables.
-fn options(settings: &str, usual: &str) -> Vec<String> {
-    let line = value(settings, "ExecStart").unwrap_or(usual);
+/// The options of the administrator's `ExecStart=`, or else the `default` ones, with variables expanded.
+fn options(settings: &str, default: &str) -> Vec<String> {
+    let line = value(settings, "ExecStart").unwrap_or(default);
     let options = line.split_whitespace().map(|it| it.trim_matches(QUOTES));
     let expanded = |word: &str| match word.strip_prefix('$') {
         Some(name) => words(settings, name.trim_matches(['{', '}'])),
@@ -201,7 +203,7 @@ fn options(settings: &str, usual: &str) -> Vec<String> {
     options.skip_while(|it| !it.starts_with(['-', '$'])).flat_map(expanded).collect()
 }
 
-/// The words of a variable, as a unit has them for `$NAME`.
+/// The words to which a unit expands `$NAME`.
 fn words(settings: &str, name: &str) -> Vec<String> {
     value(settings, name).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
@@ -217,7 +219,7 @@ fn value<'s>(settings: &'s str, name: &str) -> Option<&'s str> {
     Some(value.trim().trim_matches(QUOTES))
 }
 
-/// What stands behind `Environment=` in a unit: `A=1 "B=2 3"`.
+/// Splits the value of `Environment=` in a unit: `A=1 "B=2 3"`.
 fn assignments(text: &str) -> Vec<&str> {
     let mut quote = None;
     let separates = |c: char| {
@@ -237,10 +239,10 @@ mod tests {
 
     #[test]
     fn options_of_a_service_name_its_files() {
-        let usual =
+        let default =
             "# DAEMON_ARGS=\"-f /x\"\nDAEMON_ARGS=\"\"\n#CONFIG=/x\nEXTRAOPTS=\"-de -m 16\"\n";
-        assert_eq!(of_failover(usual), PathBuf::from("/etc/keepalived/keepalived.conf"));
-        assert_eq!(of_proxy(usual), [PathBuf::from("/etc/haproxy/haproxy.cfg")]);
+        assert_eq!(of_failover(default), PathBuf::from("/etc/keepalived/keepalived.conf"));
+        assert_eq!(of_proxy(default), [PathBuf::from("/etc/haproxy/haproxy.cfg")]);
         assert_eq!(
             of_failover("KEEPALIVED_OPTIONS=-D\nDAEMON_ARGS='-P -f /a'"),
             PathBuf::from("/a")
@@ -256,20 +258,20 @@ mod tests {
     }
 
     #[test]
-    fn files_of_variables_are_found_as_systemd_finds_them() {
+    fn environment_files_are_found_as_by_systemd() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("a.env"), "V=1").unwrap();
         fs::write(folder.path().join("b.env"), "V=2").unwrap();
         let read = |name: &str| {
             let unit = format!("EnvironmentFile=-{}/{name}", folder.path().display());
-            variables_of(&specified(&unit, "b"), "no-such-program")
+            variables_of(&expand_specifiers(&unit, "b"), "no-such-program")
         };
         let names = ["%N.env", "%%N.env", "*.env", "a.env\nEnvironmentFile="];
         assert_eq!(names.map(read), ["V=2", "", "V=1\nV=2", ""]);
     }
 
     #[test]
-    fn the_id_of_the_service_counts_for_its_file() {
+    fn config_id_applies_only_to_the_file_of_the_service() {
         let id = |file| id_of_failover("DAEMON_ARGS='-i main -f /a'", Path::new(file));
         assert_eq!((id("/a").as_deref(), id("/b")), (Some("main"), None));
     }

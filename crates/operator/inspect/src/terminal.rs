@@ -1,11 +1,11 @@
-//! What the standard streams get: colours, width, configuration values, and no control characters.
+//! Terminal output: colours, width, whether configuration values are shown, and no control characters.
 
 use std::io::IsTerminal;
 
 pub use process::output::{allow_colours, harmless};
 use serde::{Deserialize, Serialize};
 
-/// What people are shown has at most so many columns, and so has what goes to a file or a pipe.
+/// The maximum line width in columns, also for output to a file or a pipe.
 pub const WIDTH: usize = 80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -42,8 +42,8 @@ impl Presentation {
     }
 }
 
-/// Whether standard output gets colours. `NO_COLOR` (<https://no-color.org>) and `TERM=dumb` switch them
-/// off, an option on the command line goes before both.
+/// Whether standard output gets colours. `NO_COLOR` (<https://no-color.org>) and `TERM=dumb` turn them off; a
+/// command-line option overrides both.
 pub fn colour(choice: Color) -> bool {
     match choice {
         Color::Always => allow_colours(true),
@@ -52,25 +52,27 @@ pub fn colour(choice: Color) -> bool {
     }
 }
 
-/// Whether a stream gets colours if nobody says anything about it.
+/// Whether a stream gets colours by default.
 pub fn colours(stream: &impl IsTerminal) -> bool {
-    let says = |name: &str| std::env::var_os(name).unwrap_or_default();
-    allow_colours(stream.is_terminal() && says("NO_COLOR").is_empty() && says("TERM") != "dumb")
+    let variable = |name: &str| std::env::var_os(name).unwrap_or_default();
+    allow_colours(
+        stream.is_terminal() && variable("NO_COLOR").is_empty() && variable("TERM") != "dumb",
+    )
 }
 
-/// Text in lines of at most [`WIDTH`] columns, each behind so many spaces.
+/// Wraps text to [`WIDTH`] columns, and indents each line by `indent` spaces.
 pub fn indented(text: &str, indent: usize) -> String {
     let margin = " ".repeat(indent);
     let wrapped = findings::render::wrap(text, WIDTH.saturating_sub(indent));
     wrapped.lines().map(|line| format!("{margin}{line}\n")).collect()
 }
 
-/// A word in a colour, by its number in the terminal's own list: 1 red, 2 green, 3 yellow, 6 cyan.
+/// Colours a text by its ANSI colour number: 1 red, 2 green, 3 yellow, 6 cyan.
 pub fn painted(text: &str, colour: u8, on: bool) -> String {
     if on { format!("\x1b[1;3{colour}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
-/// Writes an error to standard error. It may quote a daemon or a file.
+/// Writes an error to standard error, without the control characters that a daemon or a file may have put into it.
 pub fn complain(error: &dyn std::fmt::Display) {
     eprintln!("{}", harmless(&error.to_string()));
 }
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_keep_their_margin_and_their_width() {
+    fn wrapped_lines_keep_their_indent_and_width() {
         let text = indented(&"word ".repeat(40), 6);
         assert!(text.lines().all(|it| it.starts_with("      word") && it.len() <= WIDTH), "{text}");
     }

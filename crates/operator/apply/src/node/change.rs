@@ -24,7 +24,7 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// The content that runs; `None` if the service has not looked for the file.
+    /// The loaded content; `None` if the service has not looked for the file.
     fn get(&self, path: &Path) -> Option<Option<&Content>> {
         let is_listed = path.parent().is_some_and(|it| self.folders.contains(it));
         self.files.get(path).map(Option::as_ref).or(is_listed.then_some(None))
@@ -62,8 +62,9 @@ pub(crate) struct Change(pub(crate) BTreeMap<PathBuf, Entry>);
 impl Change {
     /// Adds those of a service's files that a reload with `staged` would change.
     ///
-    /// The old content is the one that runs, which is not on disk if the file was edited in place. If that content
-    /// comes from one of the `unfinished` changes (oldest first), it was never verified, so the one before it counts.
+    /// The old content is the loaded one, which is not on disk if the file was edited in place. If that content comes
+    /// from one of the `unfinished` changes (oldest first), it was never verified, so the content before that change is
+    /// used.
     ///
     /// # Errors
     /// A file cannot be read.
@@ -91,12 +92,12 @@ impl Change {
         Ok(())
     }
 
-    /// One side of it.
+    /// The files before or after the change.
     pub(crate) fn files(&self, side: Side) -> Files {
         self.0.iter().map(|(path, it)| (path.clone(), it.content(side).cloned())).collect()
     }
 
-    /// The first file of this side that a service does not run.
+    /// The first file of this side that a service has not loaded.
     pub(crate) fn missing_in(&self, (kind, loaded): (Kind, &Loaded), side: Side) -> Option<&Path> {
         let mut entries = self.0.iter().filter(|(_, it)| it.kind == kind);
         let found =
@@ -104,7 +105,7 @@ impl Change {
         found.map(|(path, _)| path.as_path())
     }
 
-    /// The first file that a service runs in a content of neither side, such as a certificate that was renewed later.
+    /// The first file whose loaded content matches neither side, such as a certificate that was renewed later.
     pub(super) fn changed_since(&self, (kind, loaded): (Kind, &Loaded)) -> Option<&Path> {
         let found = self.0.iter().filter(|(_, it)| it.kind == kind).find(|(path, it)| {
             let running = loaded.get(path).flatten();
@@ -132,15 +133,15 @@ impl Change {
             .map_err(|(path, error)| format!("cannot write {}: {error}", path.display()))
     }
 
-    /// Puts one side on disk; returns the number of files that this changes. `rescue` gets each content that is about to
+    /// Puts one side on disk; returns the number of files that this changes. `back_up` gets each content that is about to
     /// be overwritten and belongs to neither side.
     ///
     /// # Errors
-    /// A file cannot be written, or `rescue` fails. Each file is then either unchanged or complete.
+    /// A file cannot be written, or `back_up` fails. Each file is then either unchanged or complete.
     pub(crate) fn install(
         &self,
         side: Side,
-        rescue: impl Fn(&Path, &Content) -> Result<(), String>,
+        back_up: impl Fn(&Path, &Content) -> Result<(), String>,
     ) -> Result<usize, String> {
         let mut written = 0;
         for (path, entry) in &self.0 {
@@ -152,7 +153,7 @@ impl Change {
                 && on_disk != entry.old
                 && on_disk != entry.new
             {
-                rescue(path, content)?;
+                back_up(path, content)?;
             }
             let result = match wanted {
                 Some(content) => path
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn files_edited_in_place_go_back_to_what_runs() {
+    fn files_edited_in_place_are_restored_to_the_loaded_content() {
         let root = tempfile::tempdir().unwrap();
         let [edited, deleted, added, same] = ["a", "b", "c", "d"].map(|it| root.path().join(it));
         let files = [&edited, &deleted, &same].map(|it| (it.clone(), Some(content("runs"))));
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn links_and_modes_stay_and_new_keys_are_private() {
+    fn links_and_modes_are_kept_and_new_keys_are_private() {
         let root = tempfile::tempdir().unwrap();
         let [link, target, key, map, was_public] =
             ["link", "target", "new/key", "new/map", "public"].map(|it| root.path().join(it));

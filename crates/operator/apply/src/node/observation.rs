@@ -14,8 +14,8 @@ use crate::health::{Count, Health, Subject};
 /// The name of the proxy's subject and counter.
 const PROXY: &str = "the proxy";
 
-/// The node's health, and the servers that are out of service on purpose. `overridden` has those that `standfast server`
-/// has drained or disabled: their state says DOWN once they are stopped.
+/// The node's health, and the servers that are out of service on purpose. `overridden` has those that `standfast
+/// server` has drained or disabled: their state is DOWN once they are stopped.
 pub(super) fn of(status: &Status, overridden: BTreeSet<String>) -> (Health, BTreeSet<String>) {
     let mut observation = Observation { health: Health::default(), exempt: overridden };
     let is_stopped = status.daemon.pid == 0;
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_without_a_verdict_is_awaited() {
+    fn check_without_a_result_leaves_the_health_undecided() {
         assert_eq!(observe("UP 1/3", "refused", &[]), (vec![], true));
         assert_eq!(observe("UP", "Initializing", &[]), (vec![], true));
         assert_eq!(observe("UP", "Layer4 check passed", &[]), (vec![], false));

@@ -1,5 +1,5 @@
 //! Connects to the servers and listeners that a change adds or moves. A backup has no traffic, and a server may have no
-//! health check, so nothing else would reveal a wrong address before clients meet it.
+//! health check, so nothing else would reveal a wrong address before it affects clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -17,7 +17,7 @@ use crate::health::Health;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// No further connection is started after this time. The next round continues.
-const ROUND: Duration = Duration::from_secs(3);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 const THREADS: usize = 64;
 
 /// What a configuration connects to or listens on, by the name of its subject in [`Health`].
@@ -63,7 +63,7 @@ pub(super) fn of_proxy(config: &Config) -> Endpoints {
     all
 }
 
-/// The real servers without checks. Only behind NAT must they listen on their own address.
+/// The real servers without checks. Only those behind NAT must listen on their own address.
 pub(super) fn of_daemon(model: &Model) -> Endpoints {
     let services = model.virtual_servers.iter().filter(|it| it.protocol == Protocol::Tcp);
     let servers = services.flat_map(|it| &it.real_servers);
@@ -91,8 +91,8 @@ impl Probes {
         Self { targets, results: BTreeMap::new() }
     }
 
-    /// Connects to what has not accepted a connection yet, and adds the results to `health`. `is_active`: the new
-    /// listeners exist. `is_exempt` tells whether an operator has taken a server out of service.
+    /// Connects to the endpoints that have not accepted a connection yet, and adds the results to `health`.
+    /// `is_active`: the new listeners exist. `is_exempt` returns whether an operator has taken a server out of service.
     pub(super) fn run(
         &mut self,
         is_active: bool,
@@ -113,7 +113,7 @@ impl Probes {
         let open: BTreeSet<_> = due.iter().map(|(_, it)| it.address).collect();
         let mut open: Vec<_> =
             open.into_iter().filter(|it| self.results.get(it) != Some(&Ok(()))).collect();
-        // Those without a result are last, and are taken first.
+        // Addresses without a result are sorted last, so they are popped first.
         open.arrange_by_key(|it| !self.results.contains_key(it));
         self.results.extend(connect_all(open));
         for (name, Target { address, .. }) in due {
@@ -131,7 +131,7 @@ impl Probes {
 }
 
 fn connect_all(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, Result<(), String>)> {
-    let (threads, deadline) = (addresses.len().min(THREADS), Instant::now() + ROUND);
+    let (threads, deadline) = (addresses.len().min(THREADS), Instant::now() + ROUND_TIMEOUT);
     let queue = Mutex::new(addresses);
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let work = || -> Vec<_> {
@@ -179,10 +179,10 @@ mod tests {
         use std::os::fd::AsRawFd as _;
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         // Bound and not listening, so that no other test gets the port.
-        let deaf =
+        let closed_socket =
             socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
-        bind(deaf.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, 0)).unwrap();
-        let closed = getsockname::<SockaddrIn>(deaf.as_raw_fd()).unwrap().to_string();
+        bind(closed_socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, 0)).unwrap();
+        let closed = getsockname::<SockaddrIn>(closed_socket.as_raw_fd()).unwrap().to_string();
         let open = listener.local_addr().unwrap();
         let old = endpoints(&format!("bind {open}\n server same {closed}\n server moved {open}\n"));
         let new = endpoints(&format!(

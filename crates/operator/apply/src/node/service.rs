@@ -27,14 +27,14 @@ use inspect::api;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
-/// A proxy or the daemon. One that is installed but not running has loaded nothing.
+/// A proxy or the daemon. A service that is installed but not running has loaded nothing.
 #[derive(Debug)]
 pub(super) struct Service {
     program: Program,
     pub(super) loaded: Loaded,
     pub(super) is_running: bool,
-    /// Why it cannot be changed: a process that is not reachable serves in its place.
-    pub(super) obstacle: Option<String>,
+    /// Why the service cannot be changed: a process that this command cannot reload is running instead.
+    pub(super) blocker: Option<String>,
 }
 
 #[derive(Debug)]
@@ -43,16 +43,16 @@ enum Program {
     Daemon { main: PathBuf, config_id: Option<String>, pid: Option<u32> },
 }
 
-/// The result of loading a service's configuration with other files.
+/// The result of loading a service's configuration with some files replaced.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) inventory: Inventory,
-    /// Why the proxy would refuse it.
+    /// Why the proxy would refuse the configuration.
     pub(super) error: Option<String>,
     /// The proxy's frontends and backends.
     pub(super) parts: Vec<Part>,
     pub(super) endpoints: Endpoints,
-    /// The other files that it has read, under the names that it used.
+    /// The replaced files that were read, under the names that the configuration used.
     used: BTreeMap<PathBuf, Content>,
 }
 
@@ -62,7 +62,7 @@ impl Reading {
         self.inventory.files.iter().filter(|(_, it)| !it.is_protected).map(|(path, _)| path)
     }
 
-    /// Gives the other files to `standfast plan`.
+    /// Passes the replaced files to `standfast plan`.
     pub(super) fn share(&self, texts: &Texts) {
         self.used.iter().for_each(|(path, it)| texts.keep(path, it.bytes().to_vec()));
     }
@@ -71,7 +71,7 @@ impl Reading {
 /// Finds all services.
 ///
 /// # Errors
-/// One does not respond, or its version is too old.
+/// A service does not respond, or its version is too old.
 pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
     let masters = RunningMaster::all().map_err(|it| format!("cannot query the proxy: {it}"))?;
     let running = match api::running(api) {
@@ -104,7 +104,7 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
 }
 
 /// Why the files of a service that seems to be stopped cannot be applied.
-fn obstacle(kind: Kind) -> Option<String> {
+fn blocker(kind: Kind) -> Option<String> {
     let (original, name) =
         if kind == Kind::Proxy { ("haproxy", "HAProxy") } else { ("keepalived", "Keepalived") };
     if kind == Kind::Proxy && control::proxies::running().iter().any(|it| !it.stopping) {
@@ -125,7 +125,7 @@ impl Service {
             invocation: master.invocation.clone().into(),
             master: Some(master.into()),
         };
-        Self { program, loaded, is_running: true, obstacle: None }
+        Self { program, loaded, is_running: true, blocker: None }
     }
 
     fn of_daemon(running: api::Running) -> Result<Self, String> {
@@ -150,15 +150,15 @@ impl Service {
             config_id: running.configuration.config_id,
             pid: Some(running.status.daemon.pid),
         };
-        Ok(Self { program, loaded: Loaded { files, folders }, is_running: true, obstacle: None })
+        Ok(Self { program, loaded: Loaded { files, folders }, is_running: true, blocker: None })
     }
 
     /// `None`: this node does not have the service.
     fn stopped(program: Program) -> Option<Self> {
         let mut service =
-            Self { program, loaded: Loaded::default(), is_running: false, obstacle: None };
-        service.obstacle = obstacle(service.kind());
-        (service.obstacle.is_some() || service.paths().iter().any(|it| it.exists()))
+            Self { program, loaded: Loaded::default(), is_running: false, blocker: None };
+        service.blocker = blocker(service.kind());
+        (service.blocker.is_some() || service.paths().iter().any(|it| it.exists()))
             .then_some(service)
     }
 
@@ -169,7 +169,7 @@ impl Service {
         }
     }
 
-    /// Its kind and what it runs, as [`change::Change`] takes them.
+    /// The kind of the service and its loaded files, as [`change::Change`] takes them.
     pub(super) fn state(&self) -> (Kind, &Loaded) {
         (self.kind(), &self.loaded)
     }
@@ -253,7 +253,7 @@ impl Service {
         };
         let inventory = Inventory {
             kind: self.kind(),
-            is_running: self.is_running || self.obstacle.is_some(),
+            is_running: self.is_running || self.blocker.is_some(),
             main: None,
             files: overlay.read.take().into_iter().map(listed).collect(),
             folders: overlay.listed.take().into_iter().map(|it| listed((it, None))).collect(),
@@ -280,7 +280,7 @@ impl Service {
         self.kind() == Kind::Daemon && reload_daemon(api, true).is_ok()
     }
 
-    /// Reloads it, and waits for the result.
+    /// Reloads the service, and waits for the result.
     ///
     /// # Errors
     /// The reload is refused.
@@ -335,7 +335,7 @@ pub(crate) fn real_path(path: &Path) -> PathBuf {
 /// The file system with some files replaced or removed. It records what a configuration reads.
 struct Overlay<'a> {
     files: &'a Files,
-    /// The same by real path: a configuration may name a file in several ways.
+    /// The same files by real path, because a configuration may name a file in several ways.
     by_real_path: BTreeMap<PathBuf, Option<&'a Content>>,
     invocation: &'a Invocation,
     /// The files that were read or looked for, with the digest of what is on disk.
@@ -364,7 +364,7 @@ impl<'a> Overlay<'a> {
         let digest = on_disk.as_deref().ok().map(Content::digest_of);
         self.read.borrow_mut().insert(absolute.clone(), digest);
         match self.by_real_path.get(&real_path(&absolute)) {
-            // The mode stays, so a file that is refused for it is refused again.
+            // Installing keeps the mode, so a file that is refused because of its mode is refused again.
             _ if matches!(on_disk, Err(ReadError::Other(_) | ReadError::NotRegular)) => on_disk,
             Some(Some(content)) => {
                 let names = [path.to_owned(), absolute].map(|it| (it, (*content).clone()));

@@ -78,12 +78,12 @@ impl Store {
         self.unfinished_numbers()?.into_iter().map(|number| self.change(number)).collect()
     }
 
-    /// The node's health before the first of those.
+    /// The node's health before the first unfinished change.
     pub(crate) fn unfinished_baseline(&self) -> Result<Option<Health>, String> {
         let Some(number) = self.unfinished_numbers()?.pop() else { return Ok(None) };
         let path = self.folder(number, State::Unfinished).join(BASELINE);
         match fs::read(&path) {
-            // A rollback has reopened it.
+            // A rollback has marked a finished version as unfinished.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read
                 .and_then(|it| Ok(serde_json::from_slice(&it)?))
@@ -133,7 +133,12 @@ impl Store {
     }
 
     /// Keeps a copy of a file that was edited by hand and is about to be overwritten.
-    pub(crate) fn rescue(&self, number: u64, path: &Path, content: &Content) -> Result<(), String> {
+    pub(crate) fn back_up(
+        &self,
+        number: u64,
+        path: &Path,
+        content: &Content,
+    ) -> Result<(), String> {
         let digest = content.digest().replace(|it: char| !it.is_ascii_alphanumeric(), "");
         let copy = self.find(number)?.join(copy_name(&format!("edited-{digest:.8}"), path));
         save(&copy, content.bytes()).map_err(|error| failed(&copy, &error))
@@ -143,7 +148,7 @@ impl Store {
     pub(crate) fn mark(&self, number: u64, state: State) -> Result<(), String> {
         let from = self.find(number)?;
         if state != State::Unfinished {
-            // First, because a rollback would undo them next.
+            // Delete these first, because a rollback would undo them next.
             let superseded = self.unfinished_numbers()?.into_iter().filter(|it| *it != number);
             superseded.into_iter().try_for_each(|it| self.discard(it))?;
         }
@@ -174,7 +179,7 @@ impl Store {
 
     fn list(&self) -> Result<Vec<(u64, State)>, String> {
         let read = || {
-            // Whoever can write there decides what a rollback installs.
+            // Any user who can write there could decide what a rollback installs.
             let found = self.root.symlink_metadata()?;
             if !found.is_dir()
                 || found.uid() != sys::users::own_ids().0

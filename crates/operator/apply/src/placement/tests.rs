@@ -36,7 +36,7 @@ fn file(text: &str) -> NewFile {
     NewFile { content: text.as_bytes().to_vec().into(), mode: 0o644 }
 }
 
-/// `conf`: what distinguishes its keepalived.conf.
+/// `conf` is the digest of the node's keepalived.conf.
 fn node(name: &str, conf: &str) -> Node {
     let listed = |path: &str| Listed {
         real: path.into(),
@@ -111,7 +111,7 @@ fn haproxy_cfg_brings_the_files_that_differ_and_are_not_protected() {
 }
 
 #[test]
-fn a_map_goes_alone_to_all_nodes() {
+fn map_without_a_configuration_goes_to_all_nodes() {
     let all = placed(&[("lb1/hosts.map", "a b")]).unwrap();
     assert_eq!(all, ["lb1 hosts.map lb1/hosts.map", "lb2 hosts.map lb1/hosts.map"]);
     let all = placed(&[("hosts.map", "a b"), ("lb2=x/hosts.map", "a c")]).unwrap();
@@ -150,7 +150,7 @@ fn keepalived_conf_never_goes_to_another_node_by_accident() {
 }
 
 #[test]
-fn what_has_no_single_place_is_refused() {
+fn file_without_a_single_destination_is_refused() {
     for (arguments, expected) in [
         (
             &[("other.map", ".example.com a")][..],

@@ -28,7 +28,7 @@ struct FakeNode {
 
 impl FakeNode {
     fn new(holds_address: bool) -> Self {
-        // Memory, because each run waits for the disk a few dozen times.
+        // Use tmpfs, because each run syncs files a few dozen times.
         let root = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         let store = Store::at(root.path().join("apply"));
         let node = Self {
@@ -77,8 +77,8 @@ impl FakeNode {
         }
     }
 
-    /// `is_cut`: the node's process dies between writing and reloading.
-    fn handle(&mut self, request: Request, is_cut: bool) -> Reply {
+    /// `dies_before_reload`: the node's process dies between writing and reloading.
+    fn handle(&mut self, request: Request, dies_before_reload: bool) -> Reply {
         let health = self.health(self.running() == BAD);
         let (number, side) = match request {
             Request::Prepare { header } => {
@@ -101,7 +101,7 @@ impl FakeNode {
         };
         let change = self.store.change(number)?;
         change.install(side, |_, _| Err("an unknown content".into()))?;
-        if !is_cut && change.missing_in((Kind::Proxy, &self.loaded()), side).is_some() {
+        if !dies_before_reload && change.missing_in((Kind::Proxy, &self.loaded()), side).is_some() {
             self.reload();
         }
         Ok(Response::Switched(Switched::default()))
@@ -112,7 +112,7 @@ fn content(text: &str) -> Content {
     text.as_bytes().to_vec().into()
 }
 
-/// What happens at a request.
+/// A fault that is injected at a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     /// The coordinator dies before it.
@@ -155,8 +155,7 @@ impl Group {
             self.nodes[node].handle(request, false).unwrap();
         }
         self.nodes.iter_mut().for_each(|it| it.review(text));
-        let is_open = self.histories().iter().any(|it| newest(it, State::Unfinished).is_some());
-        if !is_open && self.nodes.iter().all(|it| it.reviewed.0.is_empty()) {
+        if !has_unfinished_version(self) && self.nodes.iter().all(|it| it.reviewed.0.is_empty()) {
             return Some(Outcome::Complete);
         }
         self.runs += 1;
@@ -224,7 +223,7 @@ impl Group {
 
 /// Calls `check` with a group whose `run` was interrupted, for each fault at each request. The group runs "old" and,
 /// before that, ran "older".
-fn interrupt_everywhere(
+fn interrupt_at_each_request(
     run: impl Fn(&mut Group) -> Option<Outcome>,
     check: impl Fn(&mut Group, &str),
 ) {
@@ -246,7 +245,7 @@ fn interrupt_everywhere(
     }
 }
 
-fn is_open(group: &Group) -> bool {
+fn has_unfinished_version(group: &Group) -> bool {
     group.histories().iter().any(|it| newest(it, State::Unfinished).is_some())
 }
 
@@ -280,7 +279,7 @@ fn force_keeps_a_bad_file() {
 
 #[test]
 fn an_interrupted_apply_can_be_finished_and_then_undone() {
-    interrupt_everywhere(
+    interrupt_at_each_request(
         |group| group.apply("new"),
         |group, case| {
             assert_eq!(group.apply("new"), Some(Outcome::Complete), "{case}");
@@ -293,10 +292,10 @@ fn an_interrupted_apply_can_be_finished_and_then_undone() {
 
 #[test]
 fn an_interrupted_apply_can_be_undone() {
-    interrupt_everywhere(
+    interrupt_at_each_request(
         |group| group.apply("new"),
         |group, case| {
-            if is_open(group) || group.nodes[MASTER].running() == "new" {
+            if has_unfinished_version(group) || group.nodes[MASTER].running() == "new" {
                 assert_eq!(group.rollback(), Some(Outcome::Complete), "{case}");
             }
             group.assert_runs("old", case);
@@ -308,7 +307,7 @@ fn an_interrupted_apply_can_be_undone() {
 
 #[test]
 fn a_bad_file_is_still_rolled_back_after_an_interruption() {
-    interrupt_everywhere(
+    interrupt_at_each_request(
         |group| group.apply(BAD),
         |group, case| {
             assert!(matches!(group.apply(BAD), Some(Outcome::RolledBack(_))), "{case}");
@@ -320,8 +319,8 @@ fn a_bad_file_is_still_rolled_back_after_an_interruption() {
 
 #[test]
 fn an_interrupted_rollback_goes_back_only_one_version() {
-    interrupt_everywhere(Group::rollback, |group, case| {
-        if is_open(group) || group.nodes[MASTER].running() == "old" {
+    interrupt_at_each_request(Group::rollback, |group, case| {
+        if has_unfinished_version(group) || group.nodes[MASTER].running() == "old" {
             assert_eq!(group.rollback(), Some(Outcome::Complete), "{case}");
         }
         group.assert_runs("older", case);

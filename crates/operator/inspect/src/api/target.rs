@@ -6,13 +6,10 @@ use std::path::{Path, PathBuf};
 
 use super::{Api, Error};
 
-/// Which daemon.
+/// How the user identifies a daemon.
 pub enum Target {
-    /// By its socket.
     Api(Api),
-    /// By its process.
     Process(u32),
-    /// By its pid file.
     PidFile(PathBuf),
 }
 
@@ -37,7 +34,7 @@ fn pid_in(file: &Path) -> Option<u32> {
     std::fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// The daemon of the usual pid file, if it has bound this path.
+/// The pid in the default pid file, if that process has bound this socket.
 pub(super) fn owner_of(socket: &Path) -> Option<u32> {
     pid_in(Path::new("/run/keepalived.pid"))
         .filter(|pid| socket_of(*pid).as_deref() == Some(socket))
@@ -58,22 +55,22 @@ fn socket_of(pid: u32) -> Option<PathBuf> {
     if paths.len() <= 1 {
         return paths.pop_first();
     }
-    // The socket itself cannot lie, but to ask it takes the right to trace the process.
+    // The address of the socket itself cannot be forged, but reading it needs permission to trace the process.
     sys::process::listening_sockets(pid).ok()?.into_iter().find_map(|socket| {
         let address = UnixListener::from(socket).local_addr().ok()?;
         address.as_pathname().map(Path::to_path_buf)
     })
 }
 
-/// The paths of the listening sockets among these in `/proc/PID/net/unix`.
+/// The paths of those `sockets` that are listening, from the table in `/proc/PID/net/unix`.
 fn listening(table: &str, sockets: &HashSet<String>) -> BTreeSet<PathBuf> {
     /// `__SO_ACCEPTCON`
-    const LISTENS: &str = "00010000";
+    const LISTENING: &str = "00010000";
     let paths = table.lines().filter_map(|line| {
         // Num RefCount Protocol Flags Type St Inode Path
         let mut words = line.split_ascii_whitespace().skip(3);
         let (flags, inode, path) = (words.next()?, words.nth(2)?, words.next()?);
-        (flags == LISTENS && sockets.contains(inode)).then(|| PathBuf::from(path))
+        (flags == LISTENING && sockets.contains(inode)).then(|| PathBuf::from(path))
     });
     paths.collect()
 }
@@ -98,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forged_line_does_not_hide_the_true_one() {
+    fn forged_line_does_not_hide_the_real_socket() {
         let table = "0: 2 0 00000000 0001 01 8 /a\n0 0 0 00010000 1 1 7 /forged\n\
                      0: 2 0 00010000 0001 01 7 /api.sock\n";
         assert_eq!(listening(table, &HashSet::from(["7".to_owned()])).len(), 2);

@@ -23,22 +23,22 @@ use super::process::{InProcess, Process};
 use super::texts::{CheckEnvironment, Texts};
 use crate::services;
 
-/// For which machine files are checked.
+/// The machine for which files are checked.
 #[derive(Default)]
 pub struct Scope<'a> {
-    /// Another one: its interfaces, users and scripts are not known.
+    /// The files are for another machine, whose interfaces, users and scripts are unknown.
     pub elsewhere: bool,
-    /// What selects lines with `@ID`; `None`: the service's `-i` for its file, else the host name.
+    /// The id for `@ID` lines; `None`: the service's `-i` for its file, or else the host name.
     pub config_id: Option<&'a str>,
     /// Lua's `core.register_init` runs too: an error there makes a reload fail.
     pub for_reload: bool,
 }
 
-/// The files of a node.
+/// The checked files of a node.
 pub struct Checked {
     pub failover: Option<FailoverFile>,
     pub proxy: Option<ProxyFile>,
-    /// What shows when both are there.
+    /// The findings that concern both files.
     pub together: Option<diagnose::Report>,
 }
 
@@ -53,10 +53,10 @@ pub struct FailoverFile {
 /// A haproxy.cfg that was checked.
 pub struct ProxyFile {
     pub path: PathBuf,
-    /// What the service reads behind it.
+    /// The further files and directories of `-f`.
     pub more: Vec<PathBuf>,
     pub sources: SourceMap,
-    /// `None`: it has errors.
+    /// `None` if the file has errors.
     pub config: Option<Config>,
     pub findings: Vec<Finding>,
 }
@@ -85,7 +85,7 @@ pub fn check_for(
     });
     let proxy = node.proxy.as_ref().map(|path| {
         let model = failover.as_ref().map(|it| &it.model);
-        judge_proxy(path, &node.more, model, texts, scope, process)
+        check_proxy(path, &node.more, model, texts, scope, process)
     });
     let together = failover.as_ref().zip(proxy.as_ref()).and_then(|(failover, proxy)| {
         let files = diagnose::Files {
@@ -99,7 +99,7 @@ pub fn check_for(
             return Some(diagnose::check(&files, diagnose::Surroundings::default()));
         }
         let own = machine::addresses();
-        // Where programs may listen on anything, the list of addresses has to do.
+        // If non-local binds are allowed, a test bind proves nothing, so only the list of addresses is used.
         let refuses = machine::refuses_absent();
         let has = |ip: IpAddr| {
             own.is_empty()
@@ -113,7 +113,7 @@ pub fn check_for(
     Checked { failover, proxy, together }
 }
 
-/// Everything that is to be said about a keepalived.conf.
+/// Runs all checks on a keepalived.conf.
 pub fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) -> FailoverFile {
     let lowered = keepalived_conf::lower::lower(&loaded.tree, &MachineNames::default());
     let mut findings = loaded.diagnostics.clone();
@@ -127,9 +127,9 @@ pub fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) -> Fail
     FailoverFile { path: path.to_owned(), loaded, model: lowered.model, findings }
 }
 
-/// HAProxy's own messages, risks that only show when something fails, and settings without effect here.
-/// `failover`: what the node's keepalived.conf says.
-fn judge_proxy(
+/// Finds HAProxy's own messages, risks that only show during a failure, and settings that have no effect here.
+/// `failover` is the node's keepalived.conf.
+fn check_proxy(
     path: &Path,
     more: &[PathBuf],
     failover: Option<&Model>,
@@ -137,13 +137,13 @@ fn judge_proxy(
     scope: &Scope<'_>,
     process: Option<&Process>,
 ) -> ProxyFile {
-    let world = CheckEnvironment { texts, elsewhere: scope.elsewhere };
+    let environment = CheckEnvironment { texts, elsewhere: scope.elsewhere };
     let mut options = process.map(|it| it.options.clone()).unwrap_or_default();
     options.ignore_unresolved |= scope.elsewhere;
     options.check_only = !scope.for_reload;
     let files = [&[path.to_owned()], more].concat();
     let loaded = match process {
-        None => haproxy_cfg::load(&files, &options, &world),
+        None => haproxy_cfg::load(&files, &options, &environment),
         Some(process) => {
             // With `default-path config`, other paths derive from these.
             let absolute = |it: &PathBuf| std::path::absolute(it).ok().filter(|_| !texts.has(it));
@@ -151,11 +151,11 @@ fn judge_proxy(
             haproxy_cfg::load(
                 &named,
                 &options,
-                &InProcess { process, outer: &world, named: &named },
+                &InProcess { process, outer: &environment, named: &named },
             )
         }
     };
-    // Another machine may know the names that get a warning here.
+    // Names that get a warning here may resolve on the other machine.
     let refusal = loaded.refused_warnings().filter(|_| !scope.elsewhere);
     let changed_lines = loaded.changed_lines();
     let mut findings = loaded.findings;
@@ -170,9 +170,9 @@ fn judge_proxy(
         // A start would be refused, for example for a key that does not belong to its certificate.
         let unusable = proxy_admin::run::check(config).err();
         findings.extend(unusable.map(|cause| Finding::error(Consistency::Certificate, cause)));
-        findings.extend(outages::find(config, &world));
+        findings.extend(outages::find(config, &environment));
         findings.extend(outages::privileged(config));
-        // With a keepalived.conf, both together tell more.
+        // With a keepalived.conf, the checks of both files cover this.
         if !scope.elsewhere && failover.is_none() {
             let beside = virtual_ips_beside(path, texts);
             let of_service = VirtualIps::of_file(crate::services::failover());
@@ -211,7 +211,7 @@ mod tests {
         std::fs::write(&path, text).unwrap();
         for for_reload in [false, true] {
             let scope = Scope { for_reload, ..Scope::default() };
-            let file = judge_proxy(&path, &[], None, &Texts::default(), &scope, None);
+            let file = check_proxy(&path, &[], None, &Texts::default(), &scope, None);
             assert_eq!(file.config.is_none(), for_reload);
         }
     }

@@ -9,27 +9,27 @@ use keepalived_conf::files::{matches_files, refusal};
 use super::texts::Texts;
 use crate::services;
 
-/// The files of a node: one of them at least.
+/// The files of a node. At least one is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
     /// keepalived.conf
     pub failover: Option<PathBuf>,
     /// haproxy.cfg, or a folder of its parts
     pub proxy: Option<PathBuf>,
-    /// What the service reads behind it.
+    /// The further files and directories of `-f`.
     pub more: Vec<PathBuf>,
 }
 
-/// What was found on the command line.
+/// The nodes and the unreadable paths on the command line.
 #[derive(Debug, Default)]
 pub struct Found {
     pub nodes: Vec<Node>,
     pub unreadable: Vec<(PathBuf, ReadError)>,
 }
 
-/// Sorts files and folders. A folder is a node if both kinds are in it, or are where `/etc` has them. Of
-/// files the first of one kind belongs to the first of the other, and so on, if there are as many of each;
-/// otherwise each stands alone. Without any it is this machine with the files of its services.
+/// Groups files and directories into nodes. A directory is a node if it has configuration files, directly or in the
+/// layout of `/etc`. Files of the two kinds are paired in order if there are equally many; otherwise each is a node.
+/// Without paths, the node is this machine with the files of its services.
 pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
     let mut found = Found::default();
     if paths.is_empty() {
@@ -40,7 +40,7 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
             proxy: proxy.next(),
             more: proxy.collect(),
         };
-        // A file that holds a password is often for root alone. That is no error in it.
+        // A file with a password is often readable only by root, which is not a configuration error.
         for path in node.failover.iter().chain(&node.proxy) {
             if fs::File::open(path).is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied) {
                 let reason = ReadError::Other("permission denied: use sudo".to_owned());
@@ -60,7 +60,7 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
         return found;
     }
     for path in paths {
-        let path = match texts.take_in(path) {
+        let path = match texts.cache_stream(path) {
             Ok(path) => path,
             Err(error) => {
                 found.unreadable.push((path.clone(), error));
@@ -71,7 +71,7 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
             node.more.push(path);
             continue;
         }
-        // Of a file without a word only the name tells.
+        // A file without any word is identified by its name.
         let is_proxy =
             |text: &[u8]| is_haproxy(text).unwrap_or_else(|| path.ends_with("haproxy.cfg"));
         match texts.peek(&path, is_proxy) {
@@ -94,10 +94,11 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
     found
 }
 
-/// The files of the proxy's service, if it has any. One that is gone stays among them: the service would not start.
+/// The files of the proxy's service, if any exists. A missing one stays in the list, because the service would not
+/// start.
 fn of_service(mut files: Vec<PathBuf>) -> Vec<PathBuf> {
     let has_any = files.iter().any(|it| it.exists());
-    // Only systemd knows what the others stand for.
+    // Paths with specifiers or variables are expanded by systemd.
     let is_plain = |file: &Path| file.is_absolute() && !file.to_string_lossy().contains(['%', '$']);
     files.retain(|it| {
         it.exists() || has_any && is_plain(it) && matches!(it.try_exists(), Ok(false))
@@ -105,7 +106,7 @@ fn of_service(mut files: Vec<PathBuf>) -> Vec<PathBuf> {
     files
 }
 
-/// Whether this is a folder such as `conf.d`, named behind the haproxy.cfg that it continues.
+/// Whether this is a directory such as `conf.d` that follows its haproxy.cfg on the command line.
 fn continues(node: &Node, path: &Path) -> bool {
     node.failover.is_none()
         && node.proxy.as_ref().is_some_and(|it| !it.is_dir())
@@ -141,11 +142,11 @@ fn folder(path: &Path) -> Option<Node> {
     (node != Node::default()).then_some(node)
 }
 
-/// Puts together what was given apart.
+/// Pairs the keepalived.conf and haproxy.cfg files that were given separately.
 fn join(nodes: &mut Vec<Node>) {
-    let is_whole = |it: &Node| it.failover.is_some() && it.proxy.is_some();
+    let is_complete = |it: &Node| it.failover.is_some() && it.proxy.is_some();
     let count =
-        |kind: fn(&Node) -> bool| nodes.iter().filter(|it| !is_whole(it) && kind(it)).count();
+        |kind: fn(&Node) -> bool| nodes.iter().filter(|it| !is_complete(it) && kind(it)).count();
     if count(|it| it.failover.is_some()) != count(|it| it.proxy.is_some()) {
         return;
     }
@@ -161,7 +162,7 @@ fn join(nodes: &mut Vec<Node>) {
 mod tests {
     use super::*;
 
-    /// Files are written as they would be given, with the kind that their text has.
+    /// Writes files whose content matches their extension, and groups them.
     fn sorted(files: &[&str]) -> Vec<(Option<String>, Option<String>)> {
         let root = tempfile::tempdir().unwrap();
         let paths: Vec<PathBuf> = files.iter().map(|name| root.path().join(name)).collect();
@@ -185,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_one_kind_belongs_to_the_first_of_the_other() {
+    fn files_of_both_kinds_are_paired_in_order() {
         assert_eq!(sorted(&["a.conf"]), [pair("a.conf", "")]);
         assert_eq!(sorted(&["h.cfg", "a.conf"]), [pair("a.conf", "h.cfg")]);
         let two = ["1/h.cfg", "1/k.conf", "2/h.cfg", "2/k.conf"];
         assert_eq!(sorted(&two), [pair("1/k.conf", "1/h.cfg"), pair("2/k.conf", "2/h.cfg")]);
-        let apart = [pair("a.conf", ""), pair("", "h.cfg"), pair("b.conf", "")];
-        assert_eq!(sorted(&["a.conf", "h.cfg", "b.conf"]), apart);
+        let separate = [pair("a.conf", ""), pair("", "h.cfg"), pair("b.conf", "")];
+        assert_eq!(sorted(&["a.conf", "h.cfg", "b.conf"]), separate);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use haproxy_cfg::{Environment, Options, PassphraseCommand};
 pub struct Process {
     directory: PathBuf,
     pub(super) options: Options,
-    /// `None`: they cannot be read, so those of this process and of the service are used.
+    /// `None` if the variables cannot be read. Those of this process and of the service are used then.
     variables: Option<BTreeMap<String, String>>,
 }
 

@@ -13,24 +13,24 @@ use sorting::Arrange as _;
 
 use crate::services;
 
-/// What stands for standard input on the command line.
+/// The argument that means standard input.
 const INPUT: &str = "-";
 /// Its name in findings.
 const INPUT_NAME: &str = "<stdin>";
 /// Substitute for users that exist only on another machine.
 const NOBODY: u32 = 65534;
 
-/// The files, and texts that are not in any.
+/// The files on disk, and texts that replace or supplement them.
 #[derive(Default)]
 pub struct Texts {
     kept: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
-    /// A file that was looked into, and is about to be read.
+    /// The content of the last peeked file, kept for the next read.
     next: RefCell<Option<(PathBuf, Vec<u8>)>>,
 }
 
 impl Texts {
-    /// Reads what can be read once only; returns the name that it has from now on.
-    pub(super) fn take_in(&self, path: &Path) -> Result<PathBuf, ReadError> {
+    /// Caches standard input or a pipe, which can be read only once; returns the name under which it is kept.
+    pub(super) fn cache_stream(&self, path: &Path) -> Result<PathBuf, ReadError> {
         if path == Path::new(INPUT) {
             self.keep(Path::new(INPUT_NAME), textfile::read_stream(std::io::stdin().lock())?);
             return Ok(INPUT_NAME.into());
@@ -42,7 +42,7 @@ impl Texts {
         Ok(path.to_owned())
     }
 
-    /// From now on the file reads like this, and is listed in its directory, whether or not it is on disk.
+    /// Sets the content of a file, and lists it in its directory, whether or not it is on disk.
     pub fn keep(&self, path: &Path, text: Vec<u8>) {
         self.kept.borrow_mut().insert(path.to_owned(), text);
     }
@@ -57,12 +57,16 @@ impl Texts {
         textfile::decode(&self.read(path).ok()?).ok()
     }
 
-    /// Reads a file for whoever asks for it next, and lets `look` see it first.
-    pub(super) fn peek<T>(&self, path: &Path, look: impl Fn(&[u8]) -> T) -> Result<T, ReadError> {
+    /// Passes the content of a file to `inspect`, and keeps it for the next read.
+    pub(super) fn peek<T>(
+        &self,
+        path: &Path,
+        inspect: impl Fn(&[u8]) -> T,
+    ) -> Result<T, ReadError> {
         let text = self.find(path, RealFiles)?;
-        let seen = look(&text);
+        let result = inspect(&text);
         *self.next.borrow_mut() = Some((path.to_owned(), text));
-        Ok(seen)
+        Ok(result)
     }
 
     fn find(&self, path: &Path, files: impl FileSystem) -> Result<Vec<u8>, ReadError> {
@@ -76,7 +80,7 @@ impl Texts {
     }
 }
 
-/// The paths on disk, and among them those of kept texts.
+/// Merges the paths on disk with those of kept texts.
 fn merged(mut on_disk: Vec<PathBuf>, kept: Vec<PathBuf>) -> Vec<PathBuf> {
     if !kept.is_empty() {
         on_disk.extend(kept);
@@ -86,7 +90,7 @@ fn merged(mut on_disk: Vec<PathBuf>, kept: Vec<PathBuf>) -> Vec<PathBuf> {
     on_disk
 }
 
-/// As keepalived.conf is read.
+/// The file system for loading keepalived.conf.
 impl FileSystem for Texts {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         self.find(path, PlainFiles)
@@ -107,10 +111,10 @@ impl FileSystem for Texts {
     }
 }
 
-/// As haproxy.cfg is read, on this machine or for another one.
+/// The environment for loading haproxy.cfg, on this machine or for another one.
 pub struct CheckEnvironment<'a> {
     pub texts: &'a Texts,
-    /// The files are here, and the users are not.
+    /// The configuration is for another machine: its files are here, but its users are not.
     pub elsewhere: bool,
 }
 

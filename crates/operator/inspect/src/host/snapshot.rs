@@ -1,4 +1,4 @@
-//! Collects the state of this machine for the `doctor` crate. Anything that cannot be determined is omitted, and
+//! Collects the state of this machine for the `diagnose` crate. Anything that cannot be determined is omitted, and
 //! reported as not checked if a whole area depends on it.
 
 use std::collections::BTreeMap;
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bfd::Hops;
+use control::proxies;
 use diagnose::machine::HostSnapshot;
 use diagnose::machine::snapshot::{
     AddressProbe, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
@@ -25,16 +26,15 @@ use supervisor::machine::ThisMachine;
 
 use super::{expired, system, unloaded_variables};
 use crate::services;
-use control::proxies;
 
-/// How long other machines may take to say that they have an address.
+/// How long to wait for replies to ARP probes.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
-/// Looks at everything that the files need.
+/// Collects the host state that these configurations depend on.
 pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
-    let mut facts = HostSnapshot {
+    let mut host = HostSnapshot {
         kernel: system::kernel(),
         cloud: system::cloud(),
         now: i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX),
@@ -46,58 +46,58 @@ pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
         programs: system::programs(),
         enabled: services::enabled(),
         lacks_systemd: !services::has_systemd(),
-        unwritten_file: Some(services::failover()).filter(|it| is_unwritten(it)),
+        unwritten_file: Some(services::failover()).filter(|it| is_missing_or_empty(it)),
         edited: system::edited(),
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
         ..HostSnapshot::default()
     };
-    if system::are_hidden() {
-        facts.unseen.push(("programs", needs_root("other users' processes are hidden")));
+    if system::has_hidden_daemons() {
+        host.unseen.push(("programs", needs_root("other users' processes are hidden")));
     }
     if !model.virtual_servers.is_empty() {
-        facts.balancing = Some(system::modules());
+        host.balancing = Some(system::modules());
     }
     let (links, addresses) = match network() {
         Ok(found) => found,
         Err(error) => {
-            facts.unseen.push(("interfaces", error.to_string()));
+            host.unseen.push(("interfaces", error.to_string()));
             (Vec::new(), Vec::new())
         }
     };
     if !model.announcements.is_empty() {
         let announced = links.iter().find(|link| link.name == ANNOUNCED).map(|link| link.index);
         let announced = addresses.iter().filter(|it| Some(it.ifindex) == announced);
-        facts.routing = system::routing(announced.map(|it| it.ip));
-        if facts.routing.is_none() && sys::users::own_ids().0 != 0 {
-            facts.unseen.push(("announcements", needs_root("FRR does not respond")));
+        host.routing = system::routing(announced.map(|it| it.ip));
+        if host.routing.is_none() && sys::users::own_ids().0 != 0 {
+            host.unseen.push(("announcements", needs_root("FRR does not respond")));
         }
     }
-    facts.interfaces = links.iter().map(|link| interface(link, &addresses, model)).collect();
-    facts.lost_gateways = lost_gateways();
-    facts.settings = settings(&links);
-    firewall(model, proxy, &links, &mut facts);
+    host.interfaces = links.iter().map(|link| interface(link, &addresses, model)).collect();
+    host.lost_gateways = lost_gateways();
+    host.settings = settings(&links);
+    firewall(model, proxy, &links, &mut host);
     if diagnose::machine::has_drains(model) {
-        drains(&mut facts);
+        drains(&mut host);
     }
-    duplicates(model, &links, &addresses, &mut facts);
+    duplicates(model, &links, &addresses, &mut host);
     if let Some(config) = proxy {
-        facts.certificates = certificates(config);
-        facts.expired_chains = expired::chains(binds(config), facts.now);
-        facts.ending_authorities = expired::authorities(config, binds(config), facts.now);
-        facts.expired_lists = expired::lists(config, binds(config), facts.now);
-        facts.missing_lists = expired::missing_lists(config, binds(config), facts.now);
-        facts.unloaded_lists = expired::unloaded_lists(config, &proxies::revocation_lists());
-        facts.missing_folders = folders(config);
-        facts.unloaded_variables = unloaded_variables(config);
+        host.certificates = certificates(config);
+        host.expired_chains = expired::chains(binds(config), host.now);
+        host.ending_authorities = expired::expiring_cas(config, binds(config), host.now);
+        host.expired_lists = expired::lists(config, binds(config), host.now);
+        host.missing_lists = expired::missing_lists(config, binds(config), host.now);
+        host.unloaded_lists = expired::unloaded_lists(config, &proxies::revocation_lists());
+        host.missing_folders = folders(config);
+        host.unloaded_variables = unloaded_variables(config);
     }
-    facts
+    host
 }
 
-fn drains(facts: &mut HostSnapshot) {
-    facts.lacks_tun = matches!(Path::new("/dev/net/tun").try_exists(), Ok(false));
-    facts.lacks_socket_destroy = netlink::tcp::can_reset() == Ok(false);
+fn drains(host: &mut HostSnapshot) {
+    host.lacks_tun = matches!(Path::new("/dev/net/tun").try_exists(), Ok(false));
+    host.lacks_socket_destroy = netlink::tcp::can_reset() == Ok(false);
     // With empty sets these tables match nothing, and they disappear when they are dropped.
     let name = || format!("standfast_doctor_{}", std::process::id());
     let hop = Hop { ifindex: 1, source: [0; 6], destination: [0; 6] };
@@ -110,14 +110,14 @@ fn drains(facts: &mut HostSnapshot) {
                 .errno()
                 .is_some_and(|it| Error::from(it).kind() == ErrorKind::PermissionDenied) =>
         {
-            facts.unseen.push(("drains", needs_root(&error.to_string())));
+            host.unseen.push(("drains", needs_root(&error.to_string())));
         }
-        result => facts.drain_rules_error = result.err().map(|it| it.to_string()),
+        result => host.drain_rules_error = result.err().map(|it| it.to_string()),
     }
 }
 
-/// Missing or empty. A file that we may not look at is neither.
-fn is_unwritten(file: &Path) -> bool {
+/// A file that this user may not access counts as neither missing nor empty.
+fn is_missing_or_empty(file: &Path) -> bool {
     matches!(file.try_exists(), Ok(false)) || file.metadata().is_ok_and(|it| it.len() == 0)
 }
 
@@ -138,22 +138,22 @@ fn lost_gateways() -> Vec<IpAddr> {
     let Ok(routes) = Netlink::open().and_then(|mut kernel| kernel.routes()) else {
         return Vec::new();
     };
-    // A VPN has two halves in its place.
+    // A VPN replaces the default route with two /1 routes.
     for route in routes.iter().filter(|it| it.destination.prefix <= 1) {
         gateways.retain(|it| Family::of(it) != route.family());
     }
     gateways
 }
 
-/// Whether this is a virtual IP that the machine must not have by itself: its owner does.
+/// Whether this is a virtual IP of an instance that is not the address owner, so the host must not have it as its own.
 fn is_only_virtual(model: &Model, ip: IpAddr) -> bool {
-    let mut borrowers = model.vrrp.iter().filter(|it| !it.is_owner());
-    borrowers.any(|it| it.all_addresses().any(|it| it.ip() == ip))
+    let mut non_owners = model.vrrp.iter().filter(|it| !it.is_owner());
+    non_owners.any(|it| it.all_addresses().any(|it| it.ip() == ip))
 }
 
 fn interface(link: &Link, addresses: &[netlink::Address], model: &Model) -> Interface {
     let is_loopback = link.flags.contains(LinkFlags::LOOPBACK);
-    // On the loopback interface a virtual IP is one of direct routing.
+    // A virtual IP on the loopback interface is there for direct routing.
     let own = addresses.iter().filter(|it| it.ifindex == link.index && it.proto != ADDRESS_PROTO);
     Interface {
         name: link.name.clone(),
@@ -178,28 +178,28 @@ fn settings(links: &[Link]) -> BTreeMap<String, String> {
     keys.filter_map(|key| Some((key.clone(), sys::sysctl::read(&key).ok()?))).collect()
 }
 
-/// What becomes of adverts, BFD and clients.
-fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut HostSnapshot) {
+/// Checks whether the firewall drops adverts, BFD packets or clients.
+fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], host: &mut HostSnapshot) {
     if model.vrrp.is_empty() && model.announcements.is_empty() {
         return;
     }
     let rules = match Ruleset::read() {
         Ok(rules) => rules,
         Err(error) => {
-            facts.unseen.push(("firewall", needs_root(&error.to_string())));
+            host.unseen.push(("firewall", needs_root(&error.to_string())));
             return;
         }
     };
-    // The older interface of iptables has rules of its own.
+    // iptables-legacy has separate rules.
     if std::fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|it| !it.trim().is_empty()) {
         let why = "iptables-legacy rules exist; see iptables-legacy-save".to_owned();
-        facts.unseen.push(("firewall", why));
+        host.unseen.push(("firewall", why));
     }
     let index = |name: &str| links.iter().find(|it| it.name == name).map_or(0, |it| it.index);
     let source = |instance: &Instance| {
-        // A device of its own may have an address of its own.
+        // A VMAC or ipvlan device may have its own address.
         let name = instance.interface.as_deref().filter(|_| instance.own_device.is_none());
-        let own = facts.interfaces.iter().find(|it| Some(&*it.name) == name);
+        let own = host.interfaces.iter().find(|it| Some(&*it.name) == name);
         let usable = |ip: &IpAddr| match (instance.family, ip) {
             (Family::V4, ip) => ip.is_ipv4(),
             (Family::V6, IpAddr::V6(ip)) => ip.is_unicast_link_local(),
@@ -208,38 +208,38 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut H
         let first = || own?.addresses.iter().map(|it| it.address).find(usable);
         instance.source.or_else(first)
     };
-    facts.barriers = Adverts::of(model, index, source).barriers(&rules);
-    closed_to_bfd(model, &rules, links, facts);
+    host.barriers = Adverts::of(model, index, source).barriers(&rules);
+    check_bfd_ports(model, &rules, links, host);
     for endpoint in proxy.into_iter().flat_map(binds).flat_map(|it| &it.endpoints) {
         if let Endpoint::Ip(bound) = endpoint {
-            facts.closed.extend(closed(*bound, model, &rules, links, index));
+            host.closed.extend(closed(*bound, model, &rules, links, index));
         }
     }
 }
 
-/// Ports of BFD that are closed on each interface by which the neighbour may come.
-fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut HostSnapshot) {
+/// Finds the BFD ports that are closed on every interface on which the neighbour may be.
+fn check_bfd_ports(model: &Model, rules: &Ruleset, links: &[Link], host: &mut HostSnapshot) {
     let dropped = |only: Option<&str>, family: Family, port: u16| {
-        let ways = links.iter().filter(|link| only.is_none_or(|name| link.name == name));
-        Some((port, dropped_on_all(ways, |way| drops_datagrams(rules, way, family, port))?))
+        let candidates = links.iter().filter(|link| only.is_none_or(|name| link.name == name));
+        Some((port, dropped_on_all(candidates, |link| drops_datagrams(rules, link, family, port))?))
     };
     for session in &model.bfd_instances {
         let hops = if session.multihop { Hops::Multiple } else { Hops::Single };
-        facts.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), hops.port()));
+        host.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), hops.port()));
     }
-    // The fast takeover may go by such a session.
+    // `fast_takeover` may use a configured single-hop session.
     if model.bfd_instances.iter().any(|it| !it.multihop) {
         return;
     }
     let mut watched = model.vrrp.iter().filter(|it| it.settings.gains_by_bfd());
-    facts.closed_takeover = watched.find_map(|it| {
+    host.closed_takeover = watched.find_map(|it| {
         let interface = it.interface.as_deref()?;
         dropped(it.own_device.is_none().then_some(interface), it.family, Hops::Private.port())
     });
 }
 
-/// Where the clients of a `bind` are dropped, if that is so at all its virtual IPs. Of one for all addresses only
-/// the ports of the web count: others, such as that of the statistics, may be closed on purpose.
+/// The rule that drops the clients of a `bind`, if they are dropped at all its virtual IPs. For a wildcard address only
+/// ports 80 and 443 count: others, such as the statistics port, may be closed on purpose.
 fn closed(
     bound: SocketAddr,
     model: &Model,
@@ -258,21 +258,21 @@ fn closed(
     // The router may be behind any interface.
     let dropped_everywhere = |it: &Address| {
         let to = SocketAddr::new(it.ip(), bound.port());
-        Some((to, dropped_on_all(links.iter(), |way| drops_clients(rules, way, to))?))
+        Some((to, dropped_on_all(links.iter(), |link| drops_clients(rules, link, to))?))
     };
     let announced = model.announcements.iter().flat_map(|it| &it.addresses).filter(serves);
     let all = addresses.map(dropped).chain(announced.map(dropped_everywhere));
     all.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 
-/// Where a packet from outside is dropped on the first of these interfaces, if none of them lets it in.
+/// The rule that drops an incoming packet on the first of these interfaces, if all of them drop it.
 fn dropped_on_all<'a>(
     links: impl Iterator<Item = &'a Link>,
     drops: impl Fn((&str, u32)) -> Option<RuleLocation>,
 ) -> Option<RuleLocation> {
-    let outer = links.filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
-    let places: Option<Vec<_>> = outer.map(|link| drops((&link.name, link.index))).collect();
-    places?.into_iter().next()
+    let external = links.filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
+    let locations: Option<Vec<_>> = external.map(|link| drops((&link.name, link.index))).collect();
+    locations?.into_iter().next()
 }
 
 fn needs_root(error: &str) -> String {
@@ -280,62 +280,62 @@ fn needs_root(error: &str) -> String {
     if uid == 0 { error.to_owned() } else { "needs root: use sudo".to_owned() }
 }
 
-/// Asks the network who has the virtual IPs, and the own addresses beside them.
+/// Sends ARP probes for the virtual IPs and for the host's own addresses on their interfaces.
 fn duplicates(
     model: &Model,
     links: &[Link],
     addresses: &[netlink::Address],
-    facts: &mut HostSnapshot,
+    host: &mut HostSnapshot,
 ) {
     let used: Vec<&str> = model.vrrp.iter().filter_map(|it| it.interface.as_deref()).collect();
     if model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip().is_ipv6()) {
-        facts.unseen.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
+        host.unseen.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
     }
-    // Whether it can be seen which addresses are those of the daemon.
-    let is_marked = facts.kernel >= Some(diagnose::machine::MARKS)
-        && facts.programs.iter().any(|it| it.role == "keepalived" && it.is_ours);
+    // Whether the daemon's addresses can be recognised by their `IFA_PROTO`.
+    let is_marked = host.kernel >= Some(diagnose::machine::MARKS)
+        && host.programs.iter().any(|it| it.role == "keepalived" && it.is_ours);
     for link in links.iter().filter(|it| it.is_running() && used.contains(&it.name.as_str())) {
         let Ok(mac) = <[u8; 6]>::try_from(link.hw_address.as_slice()) else { continue };
         let own = addresses.iter().filter(|it| it.ifindex == link.index).map(|it| it.ip);
         let here = model.vrrp.iter().filter(|it| it.interface.as_deref() == Some(&*link.name));
         let virtual_ips = here.flat_map(Instance::all_addresses).map(Address::ip);
-        let mut asked: Vec<Ipv4Addr> = own
+        let mut targets: Vec<Ipv4Addr> = own
             .chain(virtual_ips)
             .filter_map(|ip| match ip {
                 IpAddr::V4(ip) => Some(ip),
                 IpAddr::V6(_) => None,
             })
             .collect();
-        asked.sort_unstable();
-        asked.dedup();
-        let probes: Vec<_> = asked.iter().copied().map(sys::who_has::Question::probe).collect();
-        let answers = match sys::who_has::who_has(link.index, mac, &probes, PROBE_TIMEOUT) {
-            Ok(answers) => answers,
+        targets.sort_unstable();
+        targets.dedup();
+        let probes: Vec<_> = targets.iter().copied().map(sys::who_has::Question::probe).collect();
+        let responses = match sys::who_has::who_has(link.index, mac, &probes, PROBE_TIMEOUT) {
+            Ok(responses) => responses,
             Err(error) => {
-                facts.unseen.push(("duplicate addresses", needs_root(&error.to_string())));
+                host.unseen.push(("duplicate addresses", needs_root(&error.to_string())));
                 return;
             }
         };
-        for ip in asked {
+        for ip in targets {
             let here = addresses.iter().find(|it| it.ip == IpAddr::V4(ip));
-            // Our VMAC does not hear what its parent asks: who answers with its MAC is another MASTER.
+            // Our VMAC does not receive its parent's probes, so a reply with its MAC comes from another MASTER.
             let is_vmac = |it: &Link| {
                 it.kind == LinkKind::Macvlan
                     && it.parent == Some(link.index)
                     && here.is_some_and(|here| here.ifindex == it.index)
             };
-            // A machine with two interfaces in one network answers itself.
+            // A machine with two interfaces in one network replies to its own probes.
             let is_here =
                 |mac: &[u8; 6]| links.iter().any(|it| it.hw_address == *mac && !is_vmac(it));
-            let of_it = answers.iter().filter(|(address, mac)| *address == ip && !is_here(mac));
-            let others: Vec<String> = of_it.map(|(_, mac)| shown(mac)).collect();
+            let replies = responses.iter().filter(|(address, mac)| *address == ip && !is_here(mac));
+            let others: Vec<String> = replies.map(|(_, mac)| format_mac(mac)).collect();
             if !others.is_empty() {
                 let by_hand = here
                     .filter(|it| is_marked && it.ifindex == link.index && it.proto != ADDRESS_PROTO)
                     .filter(|it| is_only_virtual(model, it.ip))
                     .map(|it| Network::new(it.ip, it.prefix_len));
                 let (is_ours, interface) = (here.is_some(), link.name.clone());
-                facts.answers.push(AddressProbe {
+                host.answers.push(AddressProbe {
                     address: ip,
                     interface,
                     is_ours,
@@ -347,11 +347,11 @@ fn duplicates(
     }
 }
 
-fn shown(mac: &[u8; 6]) -> String {
+fn format_mac(mac: &[u8; 6]) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
-/// Scripts that cannot be run, or should not be run like this.
+/// The scripts that cannot be run, or that are insecure.
 fn scripts(model: &Model) -> Vec<Script> {
     let machine = ThisMachine::default();
     let mut found: Vec<Script> = Vec::new();
@@ -415,7 +415,7 @@ fn certificates<'a>(config: &'a Config) -> Vec<Certificate> {
     found
 }
 
-/// Folders of sockets and the like that do not exist.
+/// The missing directories of sockets and of `chroot`.
 fn folders(config: &Config) -> Vec<Folder> {
     let socket = |bind: &Bind| {
         let paths = bind.endpoints.iter().filter_map(|it| match it {
@@ -432,7 +432,8 @@ fn folders(config: &Config) -> Vec<Folder> {
         chroot.map(|it| (it, "chroot", "The proxy cannot chroot there, so it will not start."));
     let mut found: Vec<Folder> = Vec::new();
     for (path, keyword, without) in api.chain(listens).chain(chroot) {
-        let is_missing = path.is_absolute() && !path.exists() && !services::makes(&path);
+        let is_missing =
+            path.is_absolute() && !path.exists() && !services::creates_directory(&path);
         if is_missing && found.iter().all(|it| it.path != path) {
             found.push(Folder { path, keyword, without });
         }

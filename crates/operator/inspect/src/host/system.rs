@@ -14,7 +14,7 @@ use supervisor::options as keepalived;
 
 use crate::services::{self, enabled};
 
-/// Azure writes this on every chassis.
+/// The chassis asset tag of every Azure virtual machine.
 const AZURE: &str = "7783-7084-3265-9085-8269-3286-77";
 
 fn read(path: impl AsRef<Path>) -> Option<String> {
@@ -54,23 +54,23 @@ pub(super) fn gateways() -> Vec<IpAddr> {
     named.into_iter().collect()
 }
 
-/// Whether no program is installed that could keep the clock right.
+/// Whether no time synchronisation service is installed.
 pub(super) fn lacks_timekeeper() -> bool {
     let names = ["systemd-timesyncd", "chrony", "chronyd", "ntp", "ntpd", "ntpsec", "openntpd"];
     let folders = ["/usr/lib/systemd/system", "/lib/systemd/system", "/etc/systemd/system"];
-    let is_there = |name| {
+    let is_installed = |name| {
         folders.iter().any(|folder| Path::new(folder).join(format!("{name}.service")).exists())
     };
-    Path::new("/run/systemd/system").exists() && !names.into_iter().any(is_there)
+    Path::new("/run/systemd/system").exists() && !names.into_iter().any(is_installed)
 }
 
-/// Folders of ours, or of files that people edit, to which nothing can be written any more.
+/// Our directories, and those with files that operators edit, whose file system is full.
 pub fn full_folders() -> Vec<&'static str> {
     let folders = ["/etc", "/run", "/tmp", "/var/lib/standfast", "/var/log"];
     folders.into_iter().filter(|it| sys::disk::is_full(Path::new(it))).collect()
 }
 
-/// Capabilities that nobody here can have.
+/// The needed capabilities that the bounding set lacks.
 pub(super) fn denied() -> Vec<&'static str> {
     const NEEDED: [(&str, u32); 3] = [("NET_ADMIN", 12), ("NET_RAW", 13), ("NET_BIND_SERVICE", 10)];
     let status = read("/proc/self/status").unwrap_or_default();
@@ -82,7 +82,7 @@ pub(super) fn denied() -> Vec<&'static str> {
     lacking.map(|(name, _)| *name).collect()
 }
 
-/// What the kernel tells of a bond; `None`: it is none.
+/// The state of a bond; `None` if the interface is not a bond.
 pub(super) fn bond(interface: &str) -> Option<Bond> {
     let folder = Path::new("/sys/class/net").join(interface).join("bonding");
     let ports = read(folder.join("slaves"))?;
@@ -115,24 +115,28 @@ pub(super) fn modules() -> Modules {
     }
 }
 
-/// What FRR says of these addresses; `None`: it does not answer.
+/// FRR's BGP state for these addresses; `None` if FRR does not respond.
 pub(super) fn routing(announced: impl Iterator<Item = IpAddr>) -> Option<Routing> {
-    let summary = ask_frr("show bgp ipv4 unicast summary json")?;
-    let told = announced.filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
-    let told = told.map(|ip| {
-        let (family, whole) = if ip.is_ipv4() { ("ipv4", 32) } else { ("ipv6", 128) };
-        let answer = ask_frr(&format!("show bgp {family} unicast {ip}/{whole} json"));
-        let neighbours = answer.and_then(|it| Some(it.get("advertisedTo")?.as_object()?.len()));
+    let summary = query_frr("show bgp ipv4 unicast summary json")?;
+    let routable =
+        announced.filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+    let advertised = routable.map(|ip| {
+        let (family, prefix_length) = if ip.is_ipv4() { ("ipv4", 32) } else { ("ipv6", 128) };
+        let response = query_frr(&format!("show bgp {family} unicast {ip}/{prefix_length} json"));
+        let neighbours = response.and_then(|it| Some(it.get("advertisedTo")?.as_object()?.len()));
         (ip, neighbours.unwrap_or(0))
     });
-    let told = told.collect();
     let router_id = summary.get("routerId").and_then(|it| it.as_str()?.parse().ok());
-    Some(Routing { router_id, told, without_bfd: without_bfd().unwrap_or_default() })
+    Some(Routing {
+        router_id,
+        told: advertised.collect(),
+        without_bfd: without_bfd().unwrap_or_default(),
+    })
 }
 
-/// A session of BFD that has never been up does not hinder BGP.
+/// The established BGP neighbours whose BFD session is not up. A session that was never up does not affect BGP.
 fn without_bfd() -> Option<Vec<String>> {
-    let neighbours = ask_frr("show bgp neighbors json")?;
+    let neighbours = query_frr("show bgp neighbors json")?;
     let lacking = neighbours.as_object()?.iter().filter(|&(_, it)| {
         it["bgpState"] == "Established"
             && it.get("peerBfdInfo").is_some_and(|bfd| bfd["status"] != "Up")
@@ -140,14 +144,14 @@ fn without_bfd() -> Option<Vec<String>> {
     Some(lacking.map(|(name, _)| name.clone()).collect())
 }
 
-/// FRR's own client reads its sockets; nothing is changed.
-fn ask_frr(question: &str) -> Option<serde_json::Value> {
-    let words = ["5", "vtysh", "-d", "bgpd", "-c", question];
+/// Runs a read-only command through FRR's own client.
+fn query_frr(command: &str) -> Option<serde_json::Value> {
+    let words = ["5", "vtysh", "-d", "bgpd", "-c", command];
     let output = Command::new("timeout").args(words).output().ok()?;
     serde_json::from_slice(&output.stdout).ok()
 }
 
-/// The services of the originals, and ours.
+/// Each original service, paired with ours.
 const PAIRS: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
 
 /// The assignments of a unit.
@@ -156,23 +160,23 @@ fn assignments(text: &str) -> impl Iterator<Item = (&str, &str)> {
     lines.filter_map(|line| line.split_once('='))
 }
 
-/// What a file of `systemctl edit` sets, but for another program or its options: `LimitNOFILE`, `Environment=NAME`.
+/// The names that a drop-in file sets, except for the program and its options: `LimitNOFILE`, `Environment=NAME`.
 fn settings(text: &str) -> BTreeSet<String> {
     let is_program = |(name, value): &(&str, &str)| {
-        ["ExecStart", "ExecReload"].contains(name) || called(name, value).is_some()
+        ["ExecStart", "ExecReload"].contains(name) || original_program(name, value).is_some()
     };
     let names = assignments(text).filter(|it| !is_program(it)).flat_map(|(name, value)| {
         let variables = value.split_whitespace().filter_map(|word| Some(word.split_once('=')?.0));
         let variables = variables.map(|it| format!("{name}={}", it.trim_matches(['"', '\''])));
         if name == "Environment" { variables.collect() } else { vec![name.to_owned()] }
     });
-    // The files that it names are compared.
+    // The files that `MORE` names are compared separately.
     names.filter(|it| it != "Environment=MORE").collect()
 }
 
-/// What a whole unit sets that those of the packages, of which it is mostly a copy, do not: variables, limits, the user.
+/// The settings that a complete unit, usually a copy of a packaged one, has in addition: variables, limits, the user.
 fn own_settings(unit: &str) -> BTreeSet<String> {
-    const USUAL: [&str; 7] = [
+    const PACKAGED: [&str; 7] = [
         "CONFIG",
         "PIDFILE",
         "EXTRAOPTS",
@@ -189,39 +193,44 @@ fn own_settings(unit: &str) -> BTreeSet<String> {
     let has_file =
         assignments(unit).any(|(name, file)| name == "EnvironmentFile" && !is_shared(file));
     let is_own = |name: &String| match name.split_once('=') {
-        Some((_, variable)) => !USUAL.contains(&variable),
+        Some((_, variable)) => !PACKAGED.contains(&variable),
         None if name == "EnvironmentFile" => has_file,
         None => name.starts_with("Limit") || name == "User",
     };
     settings(unit).into_iter().filter(is_own).collect()
 }
 
-/// What the administrator has set for a service. The variables in its files count: the same line may name other
-/// files in another unit (`%N`).
+/// What the administrator has set for a service. This includes the variables in its environment files, because the same
+/// line may name other files in another unit (`%N`).
 fn all_settings(service: &str, original: &str) -> BTreeSet<String> {
     let variables = services::variables(service, original);
     let lines = assignments(&variables).map(|(name, _)| format!("Environment={name}="));
     let unit: Vec<String> = lines.chain([services::unit(service)]).collect();
-    &settings(&services::added(service)) | &own_settings(&unit.join("\n"))
+    &settings(&services::drop_ins(service)) | &own_settings(&unit.join("\n"))
 }
 
 /// The original program that a line of a unit runs.
-fn called(name: &str, value: &str) -> Option<&'static str> {
-    let is_it =
+fn original_program(name: &str, value: &str) -> Option<&'static str> {
+    let matches =
         |program: &&str| value.split_whitespace().next() == Some(&format!("/usr/sbin/{program}"));
-    PAIRS.map(|(original, _)| original).into_iter().find(is_it).filter(|_| name.starts_with("Exec"))
+    PAIRS
+        .map(|(original, _)| original)
+        .into_iter()
+        .find(matches)
+        .filter(|_| name.starts_with("Exec"))
 }
 
-/// Services with files, or with settings that their administrator has added, that the other one of their pair lacks.
+/// The services with configuration files or added settings that the other service of their pair lacks.
 pub(super) fn edited() -> Vec<&'static str> {
     let mut edited = Vec::new();
     for (original, own) in PAIRS.into_iter().filter(|it| !services::is_alias(it.0, it.1)) {
         for (service, other) in [(original, own), (own, original)] {
             let [set, known] = [service, other].map(|it| all_settings(it, original));
             let [files, read] = [service, other].map(|it| services::files(&[it], original));
-            let usual = services::files(&[], original);
+            let defaults = services::files(&[], original);
             let is_empty = |folder| fs::read_dir(folder).is_ok_and(|mut it| it.next().is_none());
-            let is_lost = |file| !read.contains(file) && !usual.contains(file) && !is_empty(file);
+            let is_lost =
+                |file| !read.contains(file) && !defaults.contains(file) && !is_empty(file);
             if !set.is_subset(&known) || files.iter().any(is_lost) {
                 edited.push(service);
             }
@@ -230,68 +239,68 @@ pub(super) fn edited() -> Vec<&'static str> {
     edited
 }
 
-/// Those of our four services that a unit cannot do without: it starts or stops with them, or runs their program.
-fn needs(text: &str) -> Vec<&'static str> {
-    const TIES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
+/// Those of the four services that a unit depends on: it starts or stops with them, or runs their program.
+fn dependencies(text: &str) -> Vec<&'static str> {
+    const DEPENDENCY_SETTINGS: [&str; 6] =
+        ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
     let of_line = |(name, value): (&str, &str)| {
         let is_named =
             |service: &&str| value.split_whitespace().any(|it| it == format!("{service}.service"));
-        let apart = PAIRS.into_iter().filter(|it| !services::answers_to(it.1, it.0));
-        let all = apart.flat_map(<[&str; 2]>::from);
+        let separate = PAIRS.into_iter().filter(|it| !services::resolves_to(it.1, it.0));
+        let all = separate.flat_map(<[&str; 2]>::from);
         all.filter(is_named)
-            .filter(|_| TIES.contains(&name))
-            .chain(called(name, value))
+            .filter(|_| DEPENDENCY_SETTINGS.contains(&name))
+            .chain(original_program(name, value))
             .collect::<Vec<_>>()
     };
     assignments(text).flat_map(of_line).collect()
 }
 
-/// Services that start with the machine, each with one that its administrator has made it need.
+/// The enabled services, each with a service that the administrator has made it depend on.
 pub(super) fn tied() -> Vec<(String, &'static str)> {
     let ours = enabled();
     let of = |service: String| {
-        let text = [services::unit(&service), services::added(&service)].join("\n");
+        let text = [services::unit(&service), services::drop_ins(&service)].join("\n");
         // Another service may be meant to run the original program.
         let counts =
             |line: &&str| ours.contains(&service) || !line.trim_start().starts_with("Exec");
         let lines: Vec<&str> = text.lines().filter(counts).collect();
-        needs(&lines.join("\n")).into_iter().map(move |it| (service.clone(), it))
+        dependencies(&lines.join("\n")).into_iter().map(move |it| (service.clone(), it))
     };
     services::all_enabled().into_iter().flat_map(of).collect()
 }
 
-/// Whether Standfast's proxy serves here, or will after the next start of the machine: HAProxy may be
-/// installed all the same.
+/// Whether Standfast's proxy is running or enabled at boot. HAProxy may be installed as well.
 pub fn runs_own_proxy() -> bool {
     enabled().contains("standfast-proxy")
         || programs().iter().any(|program| program.role == "haproxy" && program.is_ours)
 }
 
-/// Whether HAProxy itself serves here in the place of ours: how ours once ended does not matter then.
+/// Whether the original HAProxy is used instead of our proxy, so that the last exit of ours is irrelevant.
 pub fn runs_original_proxy() -> bool {
     runs_only_original("haproxy") && !enabled().contains("standfast-proxy")
 }
 
-/// Whether the original of this name runs at this moment and ours does not, whichever starts with the machine.
+/// Whether the original program is running now and ours is not, regardless of which is enabled at boot.
 pub fn runs_only_original(role: &str) -> bool {
     let all: Vec<_> = programs().into_iter().filter(|it| it.role == role).collect();
     !all.is_empty() && all.iter().all(|it| !it.is_ours)
 }
 
-/// The service of a proxy that starts with the machine, if no proxy runs.
+/// The proxy service that is enabled at boot, if no proxy is running.
 pub fn idle_proxy_service() -> Option<&'static str> {
     let enabled = enabled();
     let service = ["standfast-proxy", "haproxy"].into_iter().find(|it| enabled.contains(*it))?;
     daemons().all(|(_, role)| role != "haproxy").then_some(service)
 }
 
-/// Daemons that run, but for those in containers: they have a network of their own.
+/// The running daemons, except those in other network namespaces, such as containers.
 pub(super) fn programs() -> Vec<Program> {
     daemons().filter_map(|(pid, role)| program(pid, role)).collect()
 }
 
-/// Whether there are daemons that only root may look at.
-pub(super) fn are_hidden() -> bool {
+/// Whether there are daemons that only root may inspect.
+pub(super) fn has_hidden_daemons() -> bool {
     let is_hidden = |(pid, _)| {
         let network = fs::read_link(format!("/proc/{pid}/ns/net"));
         network.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
@@ -299,7 +308,8 @@ pub(super) fn are_hidden() -> bool {
     daemons().any(is_hidden)
 }
 
-/// The processes by these names, and ours under a link such as `haproxy-internal`: `haproxy_exporter` is none.
+/// The processes named `keepalived` or `haproxy`, and ours under a link such as `haproxy-internal`, but not
+/// `haproxy_exporter`.
 fn daemons() -> impl Iterator<Item = (u32, &'static str)> {
     sys::process::ids().into_iter().flatten().filter_map(|pid| {
         let name = read(format!("/proc/{pid}/comm"))?;
@@ -317,8 +327,8 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     }
     let file = fs::read_link(folder.join("exe")).ok()?;
     let limits = read(folder.join("limits")).unwrap_or_default();
-    let most = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
-    let most = most.and_then(|it| it.split_whitespace().next()?.parse().ok());
+    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    let limit = limit.and_then(|it| it.split_whitespace().next()?.parse().ok());
     let used = fs::read_dir(folder.join("fd")).ok().map(|it| it.count() as u64);
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
     let files = read(folder.join("cmdline")).and_then(|it| files(role, &it)).unwrap_or_default();
@@ -326,7 +336,7 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let (lost_file, named) = if role == "haproxy" || is_ours(&file) {
         (lost_file(files, &root), None)
     } else {
-        // Where Keepalived looks for its file depends on how it was built, so none is called lost.
+        // Keepalived's default path depends on how it was built, so no file is reported as lost.
         (None, files.first().and_then(|it| named(it, &root)))
     };
     Some(Program {
@@ -338,11 +348,11 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
         lost_file,
         listens: if role == "haproxy" { listens(&folder) } else { Vec::new() },
         named: named.unwrap_or_default(),
-        descriptors: used.zip(most),
+        descriptors: used.zip(limit),
     })
 }
 
-/// Where the process of this folder in /proc listens for TCP.
+/// The TCP listening addresses of the process with this directory in /proc.
 fn listens(folder: &Path) -> Vec<SocketAddr> {
     const LISTENING: &str = "0A";
     let descriptors = fs::read_dir(folder.join("fd")).into_iter().flatten().flatten();
@@ -350,7 +360,7 @@ fn listens(folder: &Path) -> Vec<SocketAddr> {
     let of_table = |name| {
         let file = fs::File::open(folder.join(name)).into_iter();
         let lines = file.flat_map(|it| BufReader::new(it).lines().map_while(Result::ok)).skip(1);
-        // The kernel lists them before the connections, which may be many.
+        // The kernel lists listening sockets before the connections, which may be many.
         lines.take_while(|line| line.split_whitespace().nth(3) == Some(LISTENING))
     };
     let of_line = |line: String| {
@@ -373,7 +383,7 @@ fn socket_address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
-/// Whether a running program, as the kernel names it, was deleted, and another file has its name.
+/// Whether the executable of a process, as /proc names it, was deleted and replaced by another file.
 fn is_replaced(program: &Path) -> bool {
     let name = program.to_str().and_then(|it| it.strip_suffix(" (deleted)"));
     name.is_some_and(|it| Path::new(it).exists())
@@ -394,25 +404,26 @@ fn files(role: &str, command_line: &str) -> Option<Vec<PathBuf>> {
     }
 }
 
-/// The addresses in a file of Keepalived below its `root`; `None` if more may come from other files or variables.
+/// The addresses in a keepalived.conf below `root`; `None` if includes or variables may add more.
 fn named(file: &Path, root: &Path) -> Option<Vec<IpAddr>> {
     let file = Some(root.join(file.strip_prefix("/").ok()?)).filter(|it| it.is_file())?;
     let text = read(file)?;
     let lines = text.lines().filter_map(|line| line.split(['#', '!']).next());
     let words = lines.flat_map(|it| it.split([' ', '\t', '/', '{', '}', '"']));
-    let is_open = words.clone().any(|it| it.starts_with("include") || it.contains(['$', '~']));
-    (!is_open).then(|| words.filter_map(|it| it.parse().ok()).collect())
+    let is_incomplete =
+        words.clone().any(|it| it.starts_with("include") || it.contains(['$', '~']));
+    (!is_incomplete).then(|| words.filter_map(|it| it.parse().ok()).collect())
 }
 
-/// The first of a daemon's files that is gone: here, and below its `root`, which may be a container's.
+/// The first of a daemon's files that is missing both here and below its `root`, which may be a container's.
 fn lost_file(files: Vec<PathBuf>, root: &Path) -> Option<PathBuf> {
-    let is_gone = |file: &Path| matches!(file.try_exists(), Ok(false));
+    let is_missing = |file: &Path| matches!(file.try_exists(), Ok(false));
     files.into_iter().find(|file| {
-        file.strip_prefix("/").is_ok_and(|below| is_gone(file) && is_gone(&root.join(below)))
+        file.strip_prefix("/").is_ok_and(|below| is_missing(file) && is_missing(&root.join(below)))
     })
 }
 
-/// The service of a process by its control groups.
+/// The systemd service of a process, from its cgroups.
 fn service(groups: &str) -> Option<String> {
     let paths = groups.lines().filter_map(|line| line.split(':').nth(2));
     let mut paths = paths.filter_map(|path| path.strip_prefix("/system.slice/"));
@@ -426,13 +437,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_has_a_kernel_and_no_bond_of_that_name() {
+    fn kernel_version_is_read_and_unknown_bond_is_absent() {
         assert!(kernel().unwrap() >= (4, 0));
         assert!(bond("no-such-bond").is_none());
     }
 
     #[test]
-    fn settings_of_a_service_are_known_by_their_names() {
+    fn settings_of_a_service_are_listed_by_name() {
         let text = "[Service]\n#Nice=1\nLimitNOFILE=9\nExecStart=\nExecStart=/x -f a=b\n\
                     Environment=\"A=1 2\" B=3\nEnvironmentFile=/x\n";
         let names = ["Environment=A", "Environment=B", "EnvironmentFile", "LimitNOFILE"];
@@ -442,14 +453,14 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_needs_what_it_is_tied_to_and_what_it_runs() {
+    fn unit_depends_on_required_services_and_programs_that_it_runs() {
         let text = "After=standfast.service\n#Wants=standfast.service\nBindsTo=a.service haproxy.service\n\
                     ExecStartPre=/usr/sbin/keepalived -t\nExecStartPre=-/usr/sbin/haproxy -c\n";
-        assert_eq!(needs(text), ["haproxy", "keepalived"]);
+        assert_eq!(dependencies(text), ["haproxy", "keepalived"]);
     }
 
     #[test]
-    fn a_pattern_or_a_file_of_a_container_is_not_lost() {
+    fn pattern_or_file_in_a_container_is_not_reported_as_lost() {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("inside.conf"), "").unwrap();
         let is_lost = |file| {
@@ -461,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_known_by_its_control_group() {
+    fn service_is_found_from_the_cgroup() {
         assert_eq!(service("0::/system.slice/haproxy.service").as_deref(), Some("haproxy"));
         let old = "4:memory:/system.slice/a.service\n1:name=systemd:/system.slice/a.service";
         assert_eq!(service(old).as_deref(), Some("a"));

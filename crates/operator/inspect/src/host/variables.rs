@@ -10,7 +10,7 @@ use haproxy_cfg::model::Config;
 use super::system;
 use crate::services;
 
-/// The names of those that this configuration uses.
+/// The names of the changed variables that this configuration uses.
 pub fn unloaded_variables(config: &Config) -> Vec<String> {
     let enabled = services::enabled();
     let is_service = |it: &Program| {
@@ -27,7 +27,8 @@ pub fn unloaded_variables(config: &Config) -> Vec<String> {
     let running = String::from_utf8_lossy(&running);
     let used: BTreeSet<&str> = config.sources.texts().into_iter().flat_map(names).collect();
     let is_unloaded = |name: &&str| {
-        services::proxy_variable(name).is_some_and(|written| differs(name, &written, &running))
+        services::proxy_variable(name)
+            .is_some_and(|configured| differs(name, &configured, &running))
     };
     used.into_iter().filter(is_unloaded).map(str::to_owned).collect()
 }
@@ -46,15 +47,16 @@ fn names(text: &str) -> Vec<&str> {
     found
 }
 
-/// Whether the environment of a process lacks what is written.
-fn differs(name: &str, written: &str, running: &str) -> bool {
-    // Only systemd knows what it makes of escapes, specifiers and quotes.
-    let is_plain = !written.contains(['\\', '%', '"', '\'']);
-    // Continued lines are joined with a blank here and without one there. Of several lines in quotes we have the first.
-    let squeezed = |text: &str| text.split_whitespace().collect::<String>();
+/// Whether the environment of a process lacks the configured value.
+fn differs(name: &str, configured: &str, running: &str) -> bool {
+    // Values with escapes, specifiers or quotes are expanded by systemd, so they are not compared.
+    let is_plain = !configured.contains(['\\', '%', '"', '\'']);
+    // This code joins continued lines with a space and systemd without one. Of a quoted multi-line value, only the
+    // first line is known.
+    let without_spaces = |text: &str| text.split_whitespace().collect::<String>();
     let is_same = |value: &str| {
         let first = value.lines().next().unwrap_or_default();
-        squeezed(first.trim_matches(['"', '\''])) == squeezed(written)
+        without_spaces(first.trim_matches(['"', '\''])) == without_spaces(configured)
     };
     let mut all = running.split('\0').filter_map(|it| it.split_once('='));
     !all.any(|(it, value)| it == name && (!is_plain || is_same(value)))
@@ -72,15 +74,15 @@ mod tests {
 
     #[test]
     fn a_new_or_changed_variable_is_not_loaded() {
-        let written = [("A", "1"), ("A", "2"), ("B", "%H"), ("C", "%H")];
-        let told = written.map(|(name, value)| differs(name, value, "A=1\0B=lb1\0"));
-        assert_eq!(told, [false, true, false, true]);
+        let configured = [("A", "1"), ("A", "2"), ("B", "%H"), ("C", "%H")];
+        let results = configured.map(|(name, value)| differs(name, value, "A=1\0B=lb1\0"));
+        assert_eq!(results, [false, true, false, true]);
     }
 
     #[test]
-    fn a_value_of_several_lines_is_loaded() {
-        for (written, running) in [("a, b", "A=a,b"), ("a", "A=a\nb"), ("a", "A=a ")] {
-            assert!(!differs("A", written, running), "{running}");
+    fn multi_line_value_counts_as_loaded() {
+        for (configured, running) in [("a, b", "A=a,b"), ("a", "A=a\nb"), ("a", "A=a ")] {
+            assert!(!differs("A", configured, running), "{running}");
             assert!(differs("A", "a, c", running), "{running}");
         }
     }

@@ -1,6 +1,6 @@
-//! Says which lines of keepalived.conf change. The models decide whether anything does: they report a placeholder for
-//! each instance, address or server whose other settings differ, and this module replaces it with lines from the syntax
-//! trees.
+//! Finds the lines of keepalived.conf that change. The models decide whether anything changes: they report a
+//! placeholder for each instance, address or server whose other settings differ, and this module replaces it with lines
+//! from the syntax trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,20 +16,21 @@ use keepalived_conf::tree::{Item, Token, Tree};
 
 use super::{Change, routers, wording};
 
-/// How every placeholder ends.
+/// The suffix of every placeholder.
 pub(super) const PLACEHOLDER: &str = "settings change";
 /// The subject of root-level lines, and of the placeholder for everything but instances and virtual servers.
 pub(super) const ROOT: &str = "keepalived.conf";
 
 const ADDRESS_BLOCKS: [&str; 2] = ["virtual_ipaddress", "virtual_ipaddress_excluded"];
 
-/// What a placeholder is about: its subject, and the address or real server within it, or else nothing.
+/// The scope of a placeholder: its subject, and the address or real server within it, or an empty string.
 type Scope = (String, String);
 
 /// The lines of a file by scope. Each has the key of its group, and starts with the names of the blocks around it.
 type Scopes = BTreeMap<Scope, Vec<(String, Line)>>;
 
-/// Replaces the placeholders among `changes`. One stays if no line explains it, as after a key file has changed.
+/// Replaces the placeholders among `changes`. A placeholder stays if no line explains it, as when a key file has
+/// changed.
 pub fn explain(changes: &mut Vec<Change>, old: (&Tree, &Model), new: (&Tree, &Model)) {
     let placeholder = |change: &Change| {
         let within = change.what.strip_suffix(PLACEHOLDER)?.strip_suffix(": ").unwrap_or_default();

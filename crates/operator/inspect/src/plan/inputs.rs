@@ -9,7 +9,7 @@ use manifest::{Effect, Kind, Manifest, Purpose};
 use sample::pattern::{Method, Reference};
 
 use super::Change;
-use super::wording::some;
+use super::wording::first_few;
 
 /// Compares the files of `new` with those that the proxy has loaded. `query` gets the present entries of lists from the
 /// proxy.
@@ -120,19 +120,19 @@ fn chain(subject: &str, old: &[CertificateSummary], new: &[CertificateSummary]) 
     let is_renewed = before.names == after.names && after.until > before.until;
     let verb = if is_renewed { "renewed" } else { "replaced" };
     let (from, to) = (date(before.until), date(after.until));
-    let mut what = format!("{verb} for {}: expiry {from} → {to}", some(&after.names));
+    let mut what = format!("{verb} for {}: expiry {from} → {to}", first_few(&after.names));
     let gained: Vec<_> = after.names.difference(&before.names).collect();
     let lost: Vec<_> = before.names.difference(&after.names).collect();
     for (verb, names) in [("now valid", &gained), ("no longer valid", &lost)] {
         if !names.is_empty() {
-            what += &format!("; {verb} for {}", some(names));
+            what += &format!("; {verb} for {}", first_few(names));
         }
     }
     Some(Change::changed(subject, what).interrupts_if(!lost.is_empty()))
 }
 
 fn described(certificate: &CertificateSummary) -> String {
-    format!("{} until {}", some(&certificate.names), date(certificate.until))
+    format!("{} until {}", first_few(&certificate.names), date(certificate.until))
 }
 
 fn date(seconds: Option<i64>) -> String {
@@ -142,7 +142,7 @@ fn date(seconds: Option<i64>) -> String {
 
 /// How the entries of a list change; `None` if it matches and returns the same.
 fn entries(subject: &str, old: &ListContent, new: &Reference) -> Option<Change> {
-    // An ACL only asks whether any entry matches. A map returns the first match, unless it looks keys up.
+    // An ACL only tests whether any entry matches. A map returns the first match, unless it looks keys up.
     let is_ordered = new.is_map
         && new.look("").iter().any(|(method, ..)| !matches!(method, Method::Str | Method::Ip));
     let Some(before) = &old.entries else {
@@ -204,17 +204,18 @@ fn counted(
 ) -> impl Iterator<Item = (String, String)> {
     let part = move |(verb, items): (&str, Vec<String>)| {
         let noun = if items.len() == 1 { one } else { many };
-        let examples = format!(" ({})", some(&items));
+        let examples = format!(" ({})", first_few(&items));
         (!items.is_empty()).then(|| (format!("{} {noun} {verb}", items.len()), examples))
     };
     parts.into_iter().filter_map(part)
 }
 
-/// One change for all `parts`: each is what happens, and the values that follow it on a terminal.
+/// One change for all `parts`. Each part is a description, and the values that follow it on a terminal.
 fn summary(subject: &str, parts: impl Iterator<Item = (String, String)>) -> Option<Change> {
     let (plain, full): (Vec<_>, Vec<_>) =
         parts.map(|(what, values)| (what.clone(), what + &values)).unzip();
-    (!plain.is_empty()).then(|| Change::changed(subject, plain.join("; ")).showing(full.join("; ")))
+    (!plain.is_empty())
+        .then(|| Change::changed(subject, plain.join("; ")).with_terminal_text(full.join("; ")))
 }
 
 #[cfg(test)]
@@ -227,7 +228,7 @@ mod tests {
  http-request deny if { src -f /acl } || { src -f opt@/optional }
  http-request set-header a %[path,map(/str)]%[path,map_reg(/reg)]\n";
 
-    /// The plan after one file is written.
+    /// The plan after one file has been changed.
     fn planned(path: &str, content: &str) -> String {
         let files = Memory::new()
             .with("/h", TEXT)
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_compared_by_what_they_mean() {
+    fn files_are_compared_by_their_entries() {
         for (path, content, expected) in [
             ("/acl", "# comment\n192.0.2.2\n\n192.0.2.1\n", ""),
             ("/str", "b   2\na 1\na 3\n", ""),

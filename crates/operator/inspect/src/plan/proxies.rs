@@ -15,8 +15,8 @@ use proxy_admin::listen::BindError;
 
 use super::{Change, Kind, wording};
 
-/// Words of `global` whose change makes a reload start a new worker.
-const CONFINING: &[&str] = &[
+/// The keywords of `global` whose change makes a reload start a new worker.
+const NEW_WORKER_KEYWORDS: &[&str] = &[
     "user",
     "group",
     "uid",
@@ -29,10 +29,10 @@ const CONFINING: &[&str] = &[
     "insecure-setuid-wanted",
 ];
 
-/// Words of rules whose result depends on which servers there are.
-const COUNTING: &[&str] = &["nbsrv", "srv_is_up", "connslots", "be_conn_free", "use-server"];
+/// The keywords and fetches whose result depends on which servers exist.
+const SERVER_DEPENDENT_WORDS: &[&str] =
+    &["nbsrv", "srv_is_up", "connslots", "be_conn_free", "use-server"];
 
-/// A section.
 #[derive(Debug)]
 struct Section<'a> {
     /// Its own lines. If it is `disabled`, it has no sockets and no servers.
@@ -45,34 +45,34 @@ struct Section<'a> {
 type Sections<'a> = BTreeMap<String, Section<'a>>;
 
 impl Section<'_> {
-    /// What stands behind a keyword, by its first word: a server's name, an address.
-    fn called<'s>(&'s self, keyword: &str) -> BTreeMap<&'s str, &'s str> {
-        self.lines.iter().filter_map(|line| behind(keyword, line)).collect()
+    /// The arguments of the lines with this keyword, by their first word: a server's name, or an address.
+    fn arguments_by_name<'s>(&'s self, keyword: &str) -> BTreeMap<&'s str, &'s str> {
+        self.lines.iter().filter_map(|line| arguments(keyword, line)).collect()
     }
 
-    /// What its `bind` lines listen on, in one spelling.
+    /// The normalised addresses of its `bind` lines.
     fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.called("bind").into_keys().flat_map(|it| it.split(',')).map(plain)
+        self.arguments_by_name("bind").into_keys().flat_map(|it| it.split(',')).map(normalized)
     }
 
-    fn takes_datagrams(&self) -> bool {
+    fn is_udp(&self) -> bool {
         self.effective.as_ref().and_then(|it| it.last(&["mode"])) == Some("mode udp")
     }
 }
 
-/// The first word behind the keyword of a line, and the rest.
-fn behind<'l>(keyword: &str, line: &'l str) -> Option<(&'l str, &'l str)> {
+/// The first argument of a line with this keyword, and the remaining ones.
+fn arguments<'l>(keyword: &str, line: &'l str) -> Option<(&'l str, &'l str)> {
     let rest = line.strip_prefix(keyword)?.strip_prefix(' ')?;
     Some(rest.split_once(' ').unwrap_or((rest, "")))
 }
 
-/// What the files of a proxy say.
-pub(super) struct Reading<'a> {
+/// The sections of a proxy's configuration.
+pub(super) struct ParsedConfig<'a> {
     outline: &'a Outline,
     sections: Sections<'a>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ParsedConfig<'a> {
     pub(super) fn new(outline: &'a Outline) -> Self {
         let section = |(name, effective): (String, diagnose::sections::Section<'a>)| {
             let is_disabled = is_proxy(&name) && effective.is_disabled();
@@ -91,15 +91,15 @@ impl<'a> Reading<'a> {
         self.outline.sections.iter().flat_map(|it| &it.lines).map(|it| it.text.as_str())
     }
 
-    /// The lines of `global` that have a word of [`CONFINING`].
-    fn confining(&self) -> BTreeSet<&'a str> {
+    /// The lines of `global` with one of the [`NEW_WORKER_KEYWORDS`].
+    fn new_worker_lines(&self) -> BTreeSet<&'a str> {
         let lines = self.sections.get("global").into_iter().flat_map(|it| &it.lines);
-        lines.copied().filter(|line| CONFINING.contains(&first_word(line))).collect()
+        lines.copied().filter(|line| NEW_WORKER_KEYWORDS.contains(&first_word(line))).collect()
     }
 
-    /// The namespaces that lines of servers name, if there is a `chroot`.
+    /// The namespaces in server lines, if there is a `chroot`.
     fn hidden_namespaces(&self) -> BTreeSet<&'a str> {
-        let has_root = self.confining().iter().any(|it| first_word(it) == "chroot");
+        let has_root = self.new_worker_lines().iter().any(|it| first_word(it) == "chroot");
         self.lines()
             .filter(|line| has_root && (is_server(line) || line.starts_with("default-server")))
             .filter_map(|line| Some(first_word(line.split_once(" namespace ")?.1)))
@@ -129,43 +129,46 @@ fn is_server(line: &str) -> bool {
     line.starts_with("server ") || line.starts_with("server-template ")
 }
 
-/// Compares two configurations; `config` is the new one, and the state says who is connected.
+/// Compares two configurations; `config` is the new one, and `status` has the current sessions.
 pub(super) fn compare(
-    old: &Reading<'_>,
-    new: &Reading<'_>,
+    old: &ParsedConfig<'_>,
+    new: &ParsedConfig<'_>,
     config: &Config,
-    now: &ProxyStatus,
+    status: &ProxyStatus,
 ) -> Vec<Change> {
-    let renews_worker = config.global.new_worker_on_reload
-        || old.confining() != new.confining()
+    let replaces_worker = config.global.new_worker_on_reload
+        || old.new_worker_lines() != new.new_worker_lines()
         || old.hidden_namespaces() != new.hidden_namespaces();
-    let counts_servers = new.lines().any(|line| COUNTING.iter().any(|word| line.contains(*word)));
+    let counts_servers =
+        new.lines().any(|line| SERVER_DEPENDENT_WORDS.iter().any(|word| line.contains(*word)));
     let computes_backends = new
         .lines()
-        .filter_map(|line| behind("use_backend", line))
+        .filter_map(|line| arguments("use_backend", line))
         .any(|(name, _)| name.contains('%'));
     let (old, new) = (&old.sections, &new.sections);
-    let running: BTreeMap<&str, &Backend> = now.backends.iter().map(|it| (&*it.name, it)).collect();
+    let running: BTreeMap<&str, &Backend> =
+        status.backends.iter().map(|it| (&*it.name, it)).collect();
     let backends = config.proxies.iter().filter(|it| it.kind.is_backend());
     let backends: BTreeMap<&str, &Proxy> = backends.map(|it| (&*it.name, &**it)).collect();
-    let nothing = Section { lines: Vec::new(), effective: None };
+    let empty = Section { lines: Vec::new(), effective: None };
     let bound: BTreeSet<&str> = new.values().flat_map(Section::addresses).collect();
-    let mut changes = rivals(old, new);
+    let mut changes = competing_listeners(old, new);
     let mut inherited = Inherited::new();
     for (head, before) in old {
         let Some(after) = new.get(head) else {
-            let binds = before.called("bind").into_keys();
+            let binds = before.arguments_by_name("bind").into_keys();
             let binds: Vec<&str> = binds.filter(|it| !is_bound(it, &bound)).collect();
             let what = match binds.is_empty() {
                 true => "removed".to_owned(),
                 false => format!("removed: clients can no longer connect to {}", binds.join(", ")),
             };
-            // What takes its place is not compared with it.
+            // A section that replaces the removed one is not compared with it.
             changes.push(Change::removed(head, what).interrupts_if(!binds.is_empty()));
             continue;
         };
         if before.lines != after.lines {
-            let name = behind("backend", head).or_else(|| behind("listen", head)).map(|it| it.0);
+            let name =
+                arguments("backend", head).or_else(|| arguments("listen", head)).map(|it| it.0);
             let backend = name.and_then(|it| running.get(it).copied());
             let next = name.and_then(|it| backends.get(it).copied());
             binds(head, before, after, &bound, &mut changes);
@@ -174,22 +177,22 @@ pub(super) fn compare(
         settings(head, before, after, &mut changes, &mut inherited);
     }
     let shared = inherited.into_values().map(|(change, heads)| {
-        change.reworded(|what| format!("{what} (in {})", wording::some(&heads)))
+        change.reworded(|what| format!("{what} (in {})", wording::first_few(&heads)))
     });
     changes.splice(..0, shared);
     for (head, after) in new.iter().filter(|(head, _)| !old.contains_key(*head)) {
-        let names = after.called("server").into_keys();
-        let what = match wording::some(names) {
+        let names = after.arguments_by_name("server").into_keys();
+        let what = match wording::first_few(names) {
             names if names.is_empty() => "new".to_owned(),
             names => format!("new, with servers {names}"),
         };
-        // Others count for sections that do not name them: `resolvers default`.
+        // Other sections may affect proxies that do not name them, as `resolvers default` does.
         let is_harmless = is_proxy(head) && !computes_backends;
         changes.push(Change::added(head, what).harmless_if(is_harmless));
-        binds(head, &nothing, after, &bound, &mut changes);
+        binds(head, &empty, after, &bound, &mut changes);
     }
-    // Files that are the same need no reload.
-    if renews_worker && !changes.is_empty() {
+    // Unchanged files need no reload.
+    if replaces_worker && !changes.is_empty() {
         let what = "the worker is replaced: counters are reset, and so is server health unless there is \
              a state file";
         changes.push(Change::changed("the proxy", what));
@@ -197,7 +200,7 @@ pub(super) fn compare(
     changes
 }
 
-/// Changes of `defaults`, each with the sections that it reaches.
+/// Changes of `defaults`, each with the sections that inherit it.
 type Inherited<'h> = BTreeMap<(Option<String>, Kind), (Change, Vec<&'h str>)>;
 
 /// Reports all lines that differ, except for what [`binds`] and [`servers`] report.
@@ -213,7 +216,8 @@ fn settings<'h>(
         let is_reported = match found.difference {
             Difference::Reordered(..) => false,
             Difference::Changed(a, b)
-                if let Some((a, b)) = behind("server", &a.text).zip(behind("server", &b.text)) =>
+                if let Some((a, b)) =
+                    arguments("server", &a.text).zip(arguments("server", &b.text)) =>
             {
                 a.1.strip_prefix(address(a.1)) == b.1.strip_prefix(address(b.1))
             }
@@ -234,8 +238,9 @@ fn settings<'h>(
 }
 
 /// Servers whose host name is resolved only when the files are loaded, and has another address now.
-pub(super) fn resolved(old: &Reading<'_>, new: &Config, now: &ProxyStatus) -> Vec<Change> {
-    let running: BTreeMap<&str, &Backend> = now.backends.iter().map(|it| (&*it.name, it)).collect();
+pub(super) fn resolved(old: &ParsedConfig<'_>, new: &Config, status: &ProxyStatus) -> Vec<Change> {
+    let running: BTreeMap<&str, &Backend> =
+        status.backends.iter().map(|it| (&*it.name, it)).collect();
     let mut changes = Vec::new();
     for proxy in new.proxies.iter().filter(|it| it.kind.is_backend()) {
         let named = proxy.servers.iter().filter_map(|server| match &server.address.host {
@@ -248,13 +253,14 @@ pub(super) fn resolved(old: &Reading<'_>, new: &Config, now: &ProxyStatus) -> Ve
         let (Some(_), Some(backend)) = (named.peek(), running.get(&*proxy.name)) else { continue };
         let kind = if proxy.kind.is_frontend() { "listen" } else { "backend" };
         let head = format!("{kind} {}", proxy.name);
-        let written = old.sections.get(&head).map(|it| it.called("server")).unwrap_or_default();
+        let configured =
+            old.sections.get(&head).map(|it| it.arguments_by_name("server")).unwrap_or_default();
         let addresses =
             backend.servers.iter().filter_map(|it| Some((&*it.name, it.address.parse().ok()?)));
         let addresses: BTreeMap<&str, SocketAddr> = addresses.collect();
         for (name, host, ip) in named {
             if let Some(before) = addresses.get(name).map(SocketAddr::ip).filter(|it| it != ip)
-                && written.get(name).is_some_and(|it| address(it).contains(host))
+                && configured.get(name).is_some_and(|it| address(it).contains(host))
             {
                 changes.push(Change::changed(
                     &head,
@@ -266,13 +272,13 @@ pub(super) fn resolved(old: &Reading<'_>, new: &Config, now: &ProxyStatus) -> Ve
     changes
 }
 
-/// A `chroot` that changes to a folder that is not there.
-pub(super) fn missing_root(old: &Reading<'_>, new: &Config) -> Option<Change> {
+/// Reports a new `chroot` directory that does not exist.
+pub(super) fn missing_root(old: &ParsedConfig<'_>, new: &Config) -> Option<Change> {
     let named =
         new.global.chroot.as_ref().filter(|it| !haproxy_cfg::model::global::is_auto_root(it));
     let root = named.filter(|it| matches!(it.try_exists(), Ok(false)))?;
     let line = format!("chroot {}", root.display());
-    let is_new = !old.confining().contains(line.as_str());
+    let is_new = !old.new_worker_lines().contains(line.as_str());
     let what = format!(
         "{line}: the directory does not exist; a reload would be refused, and a start would fail"
     );
@@ -280,10 +286,10 @@ pub(super) fn missing_root(old: &Reading<'_>, new: &Config) -> Option<Change> {
 }
 
 /// The ports of `new` that another program has in use. Those that the `old` files may name are the proxy's own.
-pub(super) fn in_use(old: &Reading<'_>, new: &Config) -> Vec<Change> {
+pub(super) fn in_use(old: &ParsedConfig<'_>, new: &Config) -> Vec<Change> {
     let is_own = |address: &str| {
         let mut own = old.sections.values().flat_map(Section::addresses);
-        ports(address).is_none_or(|it| own.any(|own| may_have(own, *it.start())))
+        ports(address).is_none_or(|it| own.any(|own| may_have_port(own, *it.start())))
     };
     let foreign =
         proxy_admin::listen::addresses_in_use(new).into_iter().filter(|it| !is_own(&it.address));
@@ -296,20 +302,20 @@ pub(super) fn in_use(old: &Reading<'_>, new: &Config) -> Vec<Change> {
     foreign.map(change).collect()
 }
 
-/// The ports of an address of `bind`, if they are written out.
+/// The ports of a `bind` address, if they are literal numbers.
 fn ports(address: &str) -> Option<RangeInclusive<u16>> {
     let (_, ports) = address.rsplit_once(':')?;
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-/// An inherited socket may stand for any port, and so may a variable that is not known here.
-fn may_have(address: &str, port: u16) -> bool {
+/// Whether an address may have this port. An inherited socket or an unknown variable may have any port.
+fn may_have_port(address: &str, port: u16) -> bool {
     let is_unknown = address.contains([':', '"']) || address.contains("fd@");
     ports(address).map_or(is_unknown, |it| it.contains(&port))
 }
 
-/// The servers that come, go or move. `backend` is the running one, and `next` the new one.
+/// Reports the servers that are added, removed or moved. `backend` is the running backend, and `next` the new one.
 fn servers(
     head: &str,
     [before, after]: [&Section<'_>; 2],
@@ -320,16 +326,16 @@ fn servers(
     let all = backend.into_iter().flat_map(|it| &it.servers);
     let all: BTreeMap<&str, u32> = all.map(|it| (&*it.name, it.sessions)).collect();
     let sessions = |server: &str| all.get(server).copied().unwrap_or_default();
-    let ending = |server: &str| match sessions(server) {
+    let sessions_note = |server: &str| match sessions(server) {
         0 => String::new(),
         1 => ": its session may finish".to_owned(),
         many => format!(": its {many} sessions may finish"),
     };
-    let (old, new) = (before.called("server"), after.called("server"));
+    let (old, new) = (before.arguments_by_name("server"), after.arguments_by_name("server"));
     for (server, settings) in &old {
         match new.get(server) {
             None => {
-                let what = format!("server {server} is removed{}", ending(server));
+                let what = format!("server {server} is removed{}", sessions_note(server));
                 changes.push(
                     Change::removed(head, what).harmless_if(backend.is_some() && !counts_servers),
                 );
@@ -339,15 +345,15 @@ fn servers(
                     "server {server}: {} → {}{}",
                     address(settings),
                     address(next),
-                    ending(server)
+                    sessions_note(server)
                 );
                 changes.push(Change::changed(head, what));
             }
             Some(_) => {}
         }
     }
-    let is_farm = |section: &Section<'_>| section.lines.iter().any(|it| is_server(it));
-    if is_farm(before) && !is_farm(after) {
+    let has_servers = |section: &Section<'_>| section.lines.iter().any(|it| is_server(it));
+    if has_servers(before) && !has_servers(after) {
         changes.push(Change::removed(head, "no server is left").interrupts_if(true));
     } else if backend.is_some_and(|backend| loses_all(backend, &old, &new, next)) {
         let what = "all servers that are currently serving are removed";
@@ -356,16 +362,16 @@ fn servers(
     for (server, settings) in new.iter().filter(|(it, _)| !old.contains_key(*it)) {
         let what = |settings: &str| format!("server {server} is new: {settings}");
         let change = Change::added(head, what(address(settings)));
-        changes.push(change.showing(what(&wording::short(settings))));
+        changes.push(change.with_terminal_text(what(&wording::shortened(settings))));
     }
 }
 
-/// The address in what stands behind the name of a server.
+/// The address in the arguments after a server's name.
 fn address(settings: &str) -> &str {
     settings.split(' ').next().unwrap_or_default()
 }
 
-/// Whether servers take clients now, and no `new` line that would take any has the address of one of them.
+/// Whether servers are serving now, and no usable server in `new` has the address of one of them.
 fn loses_all(
     backend: &Backend,
     old: &BTreeMap<&str, &str>,
@@ -373,21 +379,22 @@ fn loses_all(
     next: Option<&Proxy>,
 ) -> bool {
     let servers = next.into_iter().flat_map(|it| &it.servers);
-    let spare: BTreeSet<&str> =
+    let backup_names: BTreeSet<&str> =
         servers.clone().filter(|it| it.backup).map(|it| &*it.name).collect();
     let open = servers.filter(|it| !it.disabled && it.weight > 0);
     let addresses: BTreeSet<&str> =
         open.filter_map(|it| new.get(&*it.name).copied()).map(address).collect();
-    // Those of a template have no line of their own.
-    let goes = |it: &Server| old.get(&*it.name).is_some_and(|it| !addresses.contains(address(it)));
+    // The servers of a template have no line of their own.
+    let is_removed =
+        |it: &Server| old.get(&*it.name).is_some_and(|it| !addresses.contains(address(it)));
     let (backups, active): (Vec<&Server>, Vec<&Server>) =
-        usable(backend).partition(|it| spare.contains(it.name.as_str()));
+        usable(backend).partition(|it| backup_names.contains(it.name.as_str()));
     let serving = if active.is_empty() { backups } else { active };
-    !serving.is_empty() && serving.into_iter().all(goes)
+    !serving.is_empty() && serving.into_iter().all(is_removed)
 }
 
-/// The runtime changes that a reload drops, in words.
-pub(super) fn dropped(changes: &[RuntimeChange], now: &ProxyStatus) -> Vec<Change> {
+/// Describes the runtime changes that a reload drops.
+pub(super) fn dropped(changes: &[RuntimeChange], status: &ProxyStatus) -> Vec<Change> {
     let line = |RuntimeChange { subject, setting, .. }: &RuntimeChange| match setting.as_str() {
         RuntimeChange::ADDED => Change::removed(subject, "added at run time; the reload drops it"),
         RuntimeChange::DELETED => {
@@ -396,15 +403,15 @@ pub(super) fn dropped(changes: &[RuntimeChange], now: &ProxyStatus) -> Vec<Chang
         _ => Change::changed(subject, format!("the reload resets a runtime change: {setting}")),
     };
     // A usable server whose maintenance is reset was `disabled`.
-    let takes_out =
+    let removes_from_service =
         |setting: &str| matches!(setting, RuntimeChange::ADDED | "address" | "maintenance");
-    let lost = changes.iter().filter(|it| takes_out(&it.setting));
+    let lost = changes.iter().filter(|it| removes_from_service(&it.setting));
     let lost: BTreeSet<&str> = lost.map(|it| it.subject.as_str()).collect();
     let is_emptied = |backend: &&Backend| {
         let is_lost = |it: &Server| lost.contains(&*format!("server {}/{}", backend.name, it.name));
         usable(backend).next().is_some() && usable(backend).all(is_lost)
     };
-    let emptied = now.backends.iter().filter(is_emptied).map(|backend| {
+    let emptied = status.backends.iter().filter(is_emptied).map(|backend| {
         let what =
             "all servers that are currently serving were added, moved or enabled at run time";
         Change::removed(format!("backend {}", backend.name), what).interrupts_if(true)
@@ -420,39 +427,42 @@ fn usable(backend: &Backend) -> impl Iterator<Item = &Server> {
         .filter(|it| it.weight > 0 && (it.state.starts_with("UP") || it.state == "no check"))
 }
 
-/// An address of `bind` in one spelling: `*:80` and `0.0.0.0:80` are `:80`.
-fn plain(address: &str) -> &str {
+/// Normalises a `bind` address: `*:80` and `0.0.0.0:80` become `:80`.
+fn normalized(address: &str) -> &str {
     let rest = address.strip_prefix('*').or_else(|| address.strip_prefix("0.0.0.0"));
     rest.filter(|rest| rest.starts_with(':')).unwrap_or(address)
 }
 
-/// The address of `bind` that has the same port on all addresses of IPv4.
+/// The IPv4 wildcard address with the same port.
 fn wildcard(address: &str) -> &str {
-    let is_four = address.parse::<SocketAddrV4>().is_ok();
-    address.rfind(':').filter(|_| is_four).map_or(address, |at| &address[at..])
+    let is_ipv4 = address.parse::<SocketAddrV4>().is_ok();
+    address.rfind(':').filter(|_| is_ipv4).map_or(address, |at| &address[at..])
 }
 
-/// Whether clients of all these addresses of a `bind` line find a socket.
+/// Whether all addresses of a `bind` line still have a listener.
 fn is_bound(addresses: &str, bound: &BTreeSet<&str>) -> bool {
-    addresses.split(',').map(plain).all(|it| bound.contains(it) || bound.contains(wildcard(it)))
+    addresses
+        .split(',')
+        .map(normalized)
+        .all(|it| bound.contains(it) || bound.contains(wildcard(it)))
 }
 
 /// Whether each address of a `bind` line has one port, which no other address has.
-fn is_alone(addresses: &str, bound: &BTreeSet<&str>) -> bool {
-    let is_once = |port: u16| bound.iter().filter(|it| may_have(it, port)).count() == 1;
+fn has_exclusive_ports(addresses: &str, bound: &BTreeSet<&str>) -> bool {
+    let is_once = |port: u16| bound.iter().filter(|it| may_have_port(it, port)).count() == 1;
     addresses
         .split(',')
         .all(|it| ports(it).is_some_and(|it| it.start() == it.end() && is_once(*it.start())))
 }
 
-/// New sockets that get clients of a section that stays: the kernel shares them out among equal addresses, and
-/// prefers the exact one.
-fn rivals(old: &Sections<'_>, new: &Sections<'_>) -> Vec<Change> {
+/// Reports new listeners that take clients from a section that stays: the kernel distributes connections among equal
+/// addresses, and prefers an exact address to a wildcard.
+fn competing_listeners(old: &Sections<'_>, new: &Sections<'_>) -> Vec<Change> {
     let (mut kept, mut added) = (BTreeMap::new(), Vec::new());
     for (head, section) in new {
         let before: BTreeSet<&str> =
             old.get(head).into_iter().flat_map(Section::addresses).collect();
-        let is_udp = section.takes_datagrams();
+        let is_udp = section.is_udp();
         for address in section.addresses() {
             match before.contains(address) {
                 true => _ = kept.insert((address, is_udp), head),
@@ -469,7 +479,7 @@ fn rivals(old: &Sections<'_>, new: &Sections<'_>) -> Vec<Change> {
     added.into_iter().filter_map(change).collect()
 }
 
-/// What the proxy listens on. `bound`: the addresses of all new sections.
+/// Reports the `bind` lines that are added, removed or moved. `bound`: the addresses of all new sections.
 fn binds(
     head: &str,
     before: &Section<'_>,
@@ -477,7 +487,7 @@ fn binds(
     bound: &BTreeSet<&str>,
     changes: &mut Vec<Change>,
 ) {
-    let (old, new) = (before.called("bind"), after.called("bind"));
+    let (old, new) = (before.arguments_by_name("bind"), after.arguments_by_name("bind"));
     for address in old.keys() {
         match new.get(address) {
             None if is_bound(address, bound) => {
@@ -493,10 +503,10 @@ fn binds(
         }
     }
     for (address, settings) in new.iter().filter(|(it, _)| !old.contains_key(*it)) {
-        let what = format!("bind {address} is new: {}", wording::short(settings));
+        let what = format!("bind {address} is new: {}", wording::shortened(settings));
         let change = Change::added(head, format!("bind {address} is new"));
-        let change = change.showing(what.trim_end_matches(": "));
-        changes.push(change.harmless_if(is_alone(address, bound)));
+        let change = change.with_terminal_text(what.trim_end_matches(": "));
+        changes.push(change.harmless_if(has_exclusive_ports(address, bound)));
     }
 }
 

@@ -8,36 +8,41 @@ use control::snapshot::{Instance as Live, Reach, State};
 use keepalived_conf::model::{Address, Instance, Model};
 
 use super::blocks::PLACEHOLDER;
-use super::{Change, UNTIL_ALL};
+use super::{Change, SPLIT_BRAIN_WARNING};
 
-/// Compares two models; the snapshot says what the routers are now.
-pub(super) fn compare(old: &Model, new: &Model, now: Option<&Snapshot>) -> Vec<Change> {
+/// Compares two models; the snapshot has the current state of the routers.
+pub(super) fn compare(old: &Model, new: &Model, snapshot: Option<&Snapshot>) -> Vec<Change> {
     let mut changes = Vec::new();
     for before in &old.vrrp {
-        let live = now.and_then(|now| now.instances.iter().find(|it| before.name == *it.name));
+        let live = snapshot
+            .and_then(|snapshot| snapshot.instances.iter().find(|it| before.name == *it.name));
         match new.vrrp.iter().find(|after| is_same(before, after)) {
-            Some(after) => differences(before, after, new, live, &mut changes),
-            None => changes.push(gone(before, new, live)),
+            Some(after) => compare_instance(before, after, new, live, &mut changes),
+            None => changes.push(removal(before, new, live)),
         }
     }
     for after in new.vrrp.iter().filter(|after| !old.vrrp.iter().any(|it| is_same(it, after))) {
         let addresses = list(after.all_addresses().map(Address::ip));
         let what = format!("new, priority {}, {addresses}", after.priority);
-        // It may take its addresses from another node, and brings routes and rules of the firewall.
+        // A new instance may take its addresses from another node, and adds routes and firewall rules.
         changes.push(Change::added(subject(after), what));
     }
     changes
 }
 
 /// The addresses that no `announce_instance` has any more. A reload takes them away without draining.
-pub(super) fn no_longer_announced(old: &Model, new: &Model, now: Option<&Snapshot>) -> Vec<Change> {
-    let staying = new.announcements.iter().flat_map(|it| &it.addresses);
-    let staying: BTreeSet<IpAddr> = staying.map(Address::ip).collect();
+pub(super) fn no_longer_announced(
+    old: &Model,
+    new: &Model,
+    snapshot: Option<&Snapshot>,
+) -> Vec<Change> {
+    let kept = new.announcements.iter().flat_map(|it| &it.addresses);
+    let kept: BTreeSet<IpAddr> = kept.map(Address::ip).collect();
     let mut changes = Vec::new();
     for before in &old.announcements {
-        let mut live = now.iter().flat_map(|now| &now.announcements);
+        let mut live = snapshot.iter().flat_map(|snapshot| &snapshot.announcements);
         let serves = live.any(|it| before.name == *it.name && it.state != Reach::Withdrawn);
-        for ip in before.addresses.iter().map(Address::ip).filter(|ip| !staying.contains(ip)) {
+        for ip in before.addresses.iter().map(Address::ip).filter(|ip| !kept.contains(ip)) {
             let what = match serves {
                 true => format!("{ip} is withdrawn without draining"),
                 false => format!("{ip} is removed"),
@@ -46,7 +51,7 @@ pub(super) fn no_longer_announced(old: &Model, new: &Model, now: Option<&Snapsho
             changes.push(
                 Change::removed(subject, what)
                     .interrupts_if(serves)
-                    .harmless_if(now.is_some() && !serves),
+                    .harmless_if(snapshot.is_some() && !serves),
             );
         }
     }
@@ -61,12 +66,12 @@ pub(super) fn renamed<'m>(old: &'m Model, new: &'m Model) -> BTreeMap<&'m str, &
     old.vrrp.iter().filter_map(names).collect()
 }
 
-/// Whether the engine takes one for the other: it goes on as what it is.
+/// Whether the VRRP engine treats both as the same router, which then keeps its state.
 fn is_same(a: &Instance, b: &Instance) -> bool {
     (a.vrid, a.family, a.source) == (b.vrid, b.family, b.source) && a.interface == b.interface
 }
 
-/// Whether the settings of an address differ. To write out its prefix length changes nothing.
+/// Whether the settings of an address differ. Writing the default prefix length explicitly is no change.
 fn differs(old: &Address, new: &Address) -> bool {
     let mut new = new.clone();
     new.entry.prefix_written = old.entry.prefix_written;
@@ -87,12 +92,12 @@ fn list(addresses: impl Iterator<Item = IpAddr>) -> String {
     if all.is_empty() { "no addresses".to_owned() } else { all.join(", ") }
 }
 
-/// Whether it is known not to be MASTER.
+/// Whether the instance is known not to be MASTER.
 fn is_idle(live: Option<&Live>) -> bool {
     live.is_some_and(|live| live.state != State::Master)
 }
 
-fn gone(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
+fn removal(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
     let is_master = live.is_some_and(|live| live.state == State::Master);
     let addresses = list(before.all_addresses().map(Address::ip));
     let what = match new.instance(&before.name) {
@@ -108,15 +113,15 @@ fn gone(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
     let is_held = |ip| before.all_addresses().any(|it| it.ip() == ip);
     let mut others = new.vrrp.iter().filter(|it| it.vrid != before.vrid);
     if others.any(|it| it.all_addresses().map(Address::ip).any(is_held)) {
-        return Change::removed(subject(before), format!("{what}; {UNTIL_ALL}"))
+        return Change::removed(subject(before), format!("{what}; {SPLIT_BRAIN_WARNING}"))
             .interrupts_if(true);
     }
-    // On another interface, or from another source, it may not hear them.
+    // On another interface or with another source address, the instance may not receive their adverts.
     let is_harmless = is_idle(live) && new.instance(&before.name).is_none();
     Change::removed(subject(before), what).interrupts_if(is_master).harmless_if(is_harmless)
 }
 
-fn differences(
+fn compare_instance(
     before: &Instance,
     after: &Instance,
     new: &Model,
@@ -142,7 +147,7 @@ fn differences(
     for ip in after.all_addresses().map(Address::ip).filter(|ip| !has(before, *ip)) {
         changes.push(Change::added(subject(), format!("{ip} is new")));
     }
-    // Which program a BACKUP runs, nobody knows here.
+    // It is not known here whether a BACKUP runs Keepalived.
     let advertised =
         |it: &Instance| (it.advertised().count(), it.advertised().collect::<BTreeSet<_>>());
     if advertised(before) != advertised(after) {
@@ -150,8 +155,8 @@ fn differences(
              become MASTER until it has the same change";
         changes.push(Change::changed(subject(), what));
     }
-    let staying = before.all_addresses().map(Address::ip).filter(|ip| has(after, *ip));
-    for ip in staying.collect::<BTreeSet<_>>() {
+    let kept = before.all_addresses().map(Address::ip).filter(|ip| has(after, *ip));
+    for ip in kept.collect::<BTreeSet<_>>() {
         let (old, new) = (lines(before, ip), lines(after, ip));
         if let ([old], [new]) = (&old[..], &new[..])
             && let (Some(from), Some(to)) = (old.device(), new.device())
@@ -173,11 +178,11 @@ fn differences(
         incompatible.iter().filter(|(_, changed)| *changed).map(|(what, _)| *what).collect();
     if !incompatible.is_empty() {
         let verb = if incompatible.len() == 1 { "changes" } else { "change" };
-        let what = format!("{} {verb}: {UNTIL_ALL}", incompatible.join(" and "));
+        let what = format!("{} {verb}: {SPLIT_BRAIN_WARNING}", incompatible.join(" and "));
         changes.push(Change::changed(subject(), what).interrupts_if(true));
     }
-    elections(before, after, live, changes);
-    // What is told already is equal in this one.
+    compare_priorities(before, after, live, changes);
+    // Reset the fields that were reported above, and compare the rest.
     let mut rest = after.clone();
     rest.name = before.name.clone();
     rest.vips.clone_from(&before.vips);
@@ -193,8 +198,13 @@ fn differences(
     }
 }
 
-/// Whether another node takes over, or this one does.
-fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: &mut Vec<Change>) {
+/// Reports whether a new priority makes this node or another one take over.
+fn compare_priorities(
+    before: &Instance,
+    after: &Instance,
+    live: Option<&Live>,
+    changes: &mut Vec<Change>,
+) {
     let (old, new) = (before.priority.get(), after.priority.get());
     let mut what = match old == new {
         true => String::new(),
@@ -203,36 +213,36 @@ fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: 
     let (mut interrupts, mut judged) = (false, true);
     if let Some(live) = live {
         let effective = i32::from(live.priority.effective);
-        let then = effective + i32::from(new) - i32::from(old);
-        let outdoes = |master: u8, own: i32, instance: &Instance| {
+        let new_effective = effective + i32::from(new) - i32::from(old);
+        let preempts = |master: u8, own: i32, instance: &Instance| {
             instance.preempt && !live.handed_over && own > i32::from(master)
         };
         let master = live.master.as_ref().and_then(|it| Some((it.address, it.priority?)));
         // Priority 0 was a resignation.
-        let heard = live.peers.iter().filter_map(|it| Some((it.priority?, it.address)));
-        let strongest = heard.filter(|(priority, _)| *priority > 0).max();
+        let advertised = live.peers.iter().filter_map(|it| Some((it.priority?, it.address)));
+        let highest = advertised.filter(|(priority, _)| *priority > 0).max();
         if let (State::Backup, Some((address, master))) = (live.state, master)
-            && outdoes(master, then, after)
-            && !outdoes(master, effective, before)
+            && preempts(master, new_effective, after)
+            && !preempts(master, effective, before)
         {
             let reason = if what.is_empty() { "it may preempt" } else { &what };
             what =
                 format!("{reason}: it takes over the addresses from {address} (a short failover)");
             interrupts = true;
         } else if live.state == State::Master && new < old {
-            match strongest {
-                Some((other, address)) if i32::from(other) > then => {
+            match highest {
+                Some((other, address)) if i32::from(other) > new_effective => {
                     what += &format!(": {address} takes over the addresses (a short failover)");
                     interrupts = true;
                 }
-                // A check may have failed there at that time.
+                // A failed check may have lowered that node's priority at that time.
                 Some((other, address)) => {
                     what += &format!(
                         ": {address} last advertised priority {other}, which may be higher now"
                     );
                     judged = false;
                 }
-                // Nobody but the master sends adverts.
+                // Only the master sends adverts, so the other priorities are unknown.
                 None => {
                     what += ": a node with a higher priority takes over the addresses";
                     interrupts = true;

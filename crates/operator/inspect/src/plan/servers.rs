@@ -8,8 +8,8 @@ use keepalived_conf::model::{Family, Model};
 use super::Change;
 use super::blocks::PLACEHOLDER;
 
-/// Compares two models; `now` says which connections are open.
-pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<Change> {
+/// Compares two models; `status` has the open connections.
+pub(super) fn compare(old: &Model, new: &Model, status: Option<&Balancing>) -> Vec<Change> {
     let mut changes = Vec::new();
     let same = |a: &VirtualServer, b: &VirtualServer| {
         (&a.service, a.protocol, a.family) == (&b.service, b.protocol, b.family)
@@ -17,9 +17,9 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<
     for before in &old.virtual_servers {
         let subject = subject(before);
         match new.virtual_servers.iter().find(|after| same(before, after)) {
-            Some(after) => differences(before, after, now, &mut changes),
+            Some(after) => compare_virtual_server(before, after, status, &mut changes),
             None => {
-                let open: u64 = before.real_servers.iter().map(|it| open(now, before, it)).sum();
+                let open: u64 = before.real_servers.iter().map(|it| open(status, before, it)).sum();
                 changes
                     .push(Change::removed(subject, with_open("removed", open)).interrupts_if(true));
             }
@@ -28,87 +28,94 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<
     let known = |it: &&VirtualServer| old.virtual_servers.iter().any(|old| same(old, it));
     for after in new.virtual_servers.iter().filter(|it| !known(it)) {
         let what = format!("new, with {} real servers", after.real_servers.len());
-        // It takes the clients of whatever listens on that port now.
+        // The new virtual server takes over the clients of any program that listens on that port.
         changes.push(Change::added(subject(after), what));
     }
     changes
 }
 
-/// What a virtual server serves, as people write it.
-fn name(of: &VirtualServer) -> String {
-    match &of.service {
+/// The address, firewall mark or group of a virtual server, as in the configuration.
+fn name(virtual_server: &VirtualServer) -> String {
+    match &virtual_server.service {
         Service::Address(address) => address.to_string(),
         Service::FwMark(mark) => format!("fwmark {mark}"),
         Service::Group(name) => name.to_string(),
     }
 }
 
-fn subject(of: &VirtualServer) -> String {
-    format!("virtual_server {}", name(of))
+fn subject(virtual_server: &VirtualServer) -> String {
+    format!("virtual_server {}", name(virtual_server))
 }
 
-fn real_name(of: &RealServer) -> String {
-    match of.address() {
+fn real_name(virtual_server: &RealServer) -> String {
+    match virtual_server.address() {
         Some(address) => address.to_string(),
-        None if of.port == 0 => of.host.to_string(),
-        None => format!("{}:{}", of.host, of.port),
+        None if virtual_server.port == 0 => virtual_server.host.to_string(),
+        None => format!("{}:{}", virtual_server.host, virtual_server.port),
     }
 }
 
 /// Connections that are open at a real server.
-fn open(now: Option<&Balancing>, of: &VirtualServer, server: &RealServer) -> u64 {
-    live(now, of, server).map(|it| it.connections.active).sum()
+fn open(status: Option<&Balancing>, virtual_server: &VirtualServer, server: &RealServer) -> u64 {
+    live(status, virtual_server, server).map(|it| it.connections.active).sum()
 }
 
 /// Whether a real server is known to have no clients. The kernel counts those of UDP as inactive.
-fn is_idle(now: Option<&Balancing>, of: &VirtualServer, server: &RealServer) -> bool {
-    let has_flows = service(now, of).is_none_or(|it| it.protocol != "tcp");
-    let mut all = live(now, of, server).map(|it| it.connections).peekable();
+fn is_idle(
+    status: Option<&Balancing>,
+    virtual_server: &VirtualServer,
+    server: &RealServer,
+) -> bool {
+    let has_flows = service(status, virtual_server).is_none_or(|it| it.protocol != "tcp");
+    let mut all = live(status, virtual_server, server).map(|it| it.connections).peekable();
     all.peek().is_some()
         && all.all(|it| it.active == 0 && it.persistent == 0 && (it.inactive == 0 || !has_flows))
 }
 
-/// What a virtual server is now. One name may stand for several protocols, and a mark for both families.
-fn service<'n>(now: Option<&'n Balancing>, of: &VirtualServer) -> Option<&'n LiveService> {
-    let name = name(of);
-    now?.virtual_servers.iter().find(|it| {
-        (it.protocol.is_empty() || it.protocol == of.protocol.word())
-            && (it.settings.ip_version == 6) == (of.family == Family::V6)
+/// The current state of a virtual server. One name may cover several protocols, and a mark both families.
+fn service<'n>(
+    status: Option<&'n Balancing>,
+    virtual_server: &VirtualServer,
+) -> Option<&'n LiveService> {
+    let name = name(virtual_server);
+    status?.virtual_servers.iter().find(|it| {
+        (it.protocol.is_empty() || it.protocol == virtual_server.protocol.word())
+            && (it.settings.ip_version == 6) == (virtual_server.family == Family::V6)
             && it.answers_to(&name)
     })
 }
 
-/// What a real server is now; one with a name may be several.
+/// The current state of a real server. A host name may resolve to several.
 fn live<'n>(
-    now: Option<&'n Balancing>,
-    of: &VirtualServer,
+    status: Option<&'n Balancing>,
+    virtual_server: &VirtualServer,
     server: &RealServer,
 ) -> impl Iterator<Item = &'n Live> + use<'n> {
-    let servers = service(now, of).into_iter().flat_map(|it| &it.real_servers);
+    let servers = service(status, virtual_server).into_iter().flat_map(|it| &it.real_servers);
     let name = real_name(server);
     servers.filter(move |it| it.answers_to(&name))
 }
 
-/// Whether these settings keep a quorum, if checks and orders stay as they are and new servers are up.
-fn keeps_quorum(now: Option<&Balancing>, of: &VirtualServer) -> bool {
+/// Whether these settings keep a quorum, assuming that checks and overrides do not change and new servers are up.
+fn keeps_quorum(status: Option<&Balancing>, virtual_server: &VirtualServer) -> bool {
     let weight = |server: &RealServer| -> i64 {
         let further: i64 = server.further_weights().iter().copied().map(i64::from).sum();
-        let written = |default: u32| i64::from(server.weight.unwrap_or(default)) + further;
-        let then = |it: &Live| match it.order {
+        let configured = |default: u32| i64::from(server.weight.unwrap_or(default)) + further;
+        let new_weight = |it: &Live| match it.order {
             Some(_) => i64::from(it.weight.effective),
             None if !it.is_up() => 0,
-            // An SRV record brings a weight of its own.
-            None if it.found_by.is_some() => written(it.weight.configured) + it.weight.checks,
-            None => written(1) + it.weight.checks,
+            // An SRV record has its own weight.
+            None if it.found_by.is_some() => configured(it.weight.configured) + it.weight.checks,
+            None => configured(1) + it.weight.checks,
         };
-        let all = live(now, of, server).map(|it| then(it).max(0));
-        all.reduce(i64::saturating_add).unwrap_or_else(|| written(1))
+        let all = live(status, virtual_server, server).map(|it| new_weight(it).max(0));
+        all.reduce(i64::saturating_add).unwrap_or_else(|| configured(1))
     };
-    let needed = i64::from(of.quorum) - i64::from(of.hysteresis);
-    let mut have = 0;
-    of.real_servers.iter().any(|server| {
-        have += weight(server);
-        have >= needed
+    let needed = i64::from(virtual_server.quorum) - i64::from(virtual_server.hysteresis);
+    let mut total = 0;
+    virtual_server.real_servers.iter().any(|server| {
+        total += weight(server);
+        total >= needed
     })
 }
 
@@ -120,10 +127,10 @@ fn with_open(what: &str, open: u64) -> String {
     }
 }
 
-fn differences(
+fn compare_virtual_server(
     before: &VirtualServer,
     after: &VirtualServer,
-    now: Option<&Balancing>,
+    status: Option<&Balancing>,
     changes: &mut Vec<Change>,
 ) {
     let same = |a: &RealServer, b: &RealServer| (&a.host, a.port) == (&b.host, b.port);
@@ -131,10 +138,10 @@ fn differences(
         let subject = subject(after);
         let name = real_name(server);
         let Some(next) = after.real_servers.iter().find(|it| same(it, server)) else {
-            let open = open(now, before, server);
+            let open = open(status, before, server);
             let mut what = with_open(&format!("real_server {name} is removed"), open);
             if open > 0
-                && let Some(service) = service(now, before)
+                && let Some(service) = service(status, before)
             {
                 what += &format!(
                     "; drain it first: standfast server drain '{}' '{name}'",
@@ -142,13 +149,13 @@ fn differences(
                 );
             }
             let change = Change::removed(subject, what).interrupts_if(open > 0);
-            changes.push(change.harmless_if(is_idle(now, before, server)));
+            changes.push(change.harmless_if(is_idle(status, before, server)));
             continue;
         };
         if next.weight != server.weight {
             let weight = |it: &RealServer| it.weight.unwrap_or(1);
             let what = format!("real_server {name}: weight {} → {}", weight(server), weight(next));
-            // One that has had no clients may not answer.
+            // A server that has had no clients may not be working.
             changes.push(Change::changed(&subject, what).harmless_if(weight(server) > 0));
         }
         if (RealServer { weight: server.weight, ..next.clone() }) != *server {
@@ -162,7 +169,7 @@ fn differences(
     }
     // Down or drained.
     let is_out = |server: &RealServer| {
-        let mut all = live(now, before, server).peekable();
+        let mut all = live(status, before, server).peekable();
         all.peek().is_some() && all.all(|it| it.weight.effective == 0 && it.weight.configured > 0)
     };
     let serves =
@@ -170,7 +177,7 @@ fn differences(
     if serves(before) && !serves(after) {
         let what = "no real server is left to accept new connections";
         changes.push(Change::changed(subject(after), what).interrupts_if(true));
-    } else if keeps_quorum(now, before) && !keeps_quorum(now, after) {
+    } else if keeps_quorum(status, before) && !keeps_quorum(status, after) {
         let what = match after.sorry_server {
             Some(_) => "the quorum is lost: the sorry server replaces all real servers",
             None => "the quorum is lost",
@@ -200,7 +207,7 @@ mod tests {
         crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None)
     }
 
-    /// Its state, of which only that of the second real server is known.
+    /// The state of the virtual server, with only its second real server.
     fn running(protocol: &str, effective: u32, active: u64) -> LiveService {
         let second = Live {
             address: "[2001:db8::2]:53".parse().ok(),
@@ -223,8 +230,8 @@ mod tests {
     fn a_server_that_is_down_does_not_keep_the_quorum() {
         let is_lost = |lines: &str, second: u32, weights: &[u32]| {
             let virtual_servers = vec![running("tcp", second, 0)];
-            let now = Balancing { virtual_servers, ..Balancing::default() };
-            let changes = compare(&model(lines, &[1, 1, 1]), &model(lines, weights), Some(&now));
+            let status = Balancing { virtual_servers, ..Balancing::default() };
+            let changes = compare(&model(lines, &[1, 1, 1]), &model(lines, weights), Some(&status));
             changes.iter().any(|it| it.interrupts)
         };
         assert!(is_lost(" quorum 2\n", 0, &[1, 1]));
@@ -234,21 +241,21 @@ mod tests {
     }
 
     #[test]
-    fn a_server_goes_unnoticed_only_if_it_is_known_to_be_idle() {
+    fn removing_a_server_is_harmless_only_if_it_is_known_to_be_idle() {
         let (before, after) = (model("", &[1, 1]), model("", &[1]));
         let virtual_servers = vec![running("tcp", 1, 0)];
-        let mut now = Balancing { virtual_servers, ..Balancing::default() };
-        assert!(compare(&before, &after, Some(&now))[0].judged);
+        let mut status = Balancing { virtual_servers, ..Balancing::default() };
+        assert!(compare(&before, &after, Some(&status))[0].judged);
         assert!(!compare(&before, &after, None)[0].judged);
-        now.virtual_servers[0].real_servers[0].connections.persistent = 1;
-        assert!(!compare(&before, &after, Some(&now))[0].judged);
+        status.virtual_servers[0].real_servers[0].connections.persistent = 1;
+        assert!(!compare(&before, &after, Some(&status))[0].judged);
     }
 
     #[test]
     fn connections_are_found_with_ipv6_and_beside_another_protocol() {
         let virtual_servers = vec![running("udp", 1, 0), running("tcp", 1, 7)];
-        let now = Balancing { virtual_servers, ..Balancing::default() };
-        let changes = compare(&model("", &[1, 1]), &model("", &[1]), Some(&now));
+        let status = Balancing { virtual_servers, ..Balancing::default() };
+        let changes = compare(&model("", &[1, 1]), &model("", &[1]), Some(&status));
         assert_eq!(
             changes[0].what,
             "real_server [2001:db8::2]:53 is removed: 7 open connections break; \

@@ -9,15 +9,15 @@ use keepalived_conf::model::Model;
 
 use super::Change;
 
-/// What a new keepalived.conf, a new haproxy.cfg or both would lose. They are not reloaded at one moment, so
-/// what is tracked now counts in any case. `proxy`: the one that would get the haproxy.cfg.
+/// The tracked sections that would be missing with a new keepalived.conf, a new haproxy.cfg or both. The two are not
+/// reloaded at the same moment, so the sections tracked now always count. `proxy` would get the haproxy.cfg.
 pub(super) fn compare(
     model: Option<&Model>,
     config: Option<&Config>,
     proxy: Option<&ProxyStatus>,
-    now: &Status,
+    status: &Status,
 ) -> Vec<Change> {
-    let trackers = now.failover.iter().flat_map(|it| &it.trackers);
+    let trackers = status.failover.iter().flat_map(|it| &it.trackers);
     let old: BTreeSet<&str> =
         trackers.filter(|it| it.kind == "proxy").map(|it| &*it.name).collect();
     let mut all = old.clone();
@@ -40,7 +40,7 @@ pub(super) fn compare(
             Some(config) if it.pid == proxy.pid => has(config, &part),
             _ => it.has(&part),
         };
-        (proxy.has(&part) || !old.contains(name)) && !now.proxies.iter().any(will_run)
+        (proxy.has(&part) || !old.contains(name)) && !status.proxies.iter().any(will_run)
     };
     all.into_iter()
         .filter(is_lost)
@@ -48,7 +48,7 @@ pub(super) fn compare(
         .collect()
 }
 
-/// Whether a proxy with this configuration would have it.
+/// Whether a proxy with this configuration has the section.
 fn has(config: &Config, part: &Part) -> bool {
     let mut sections = config.proxies.iter().filter(|it| !it.disabled);
     match part {
@@ -66,7 +66,7 @@ mod tests {
 
     use super::*;
 
-    /// What is lost while the backend `app` runs and is tracked.
+    /// The tracked sections that would be missing, while the backend `app` runs and is tracked.
     fn lost(tracked: Option<&str>, backend: Option<&str>) -> Vec<String> {
         let model = tracked.map(|name| {
             let text = format!(
@@ -76,8 +76,8 @@ mod tests {
         });
         let config = backend.map(|name| {
             let text = format!("listen {name}\n bind :80\n");
-            let world = haproxy_cfg::Memory::default().with("/h.cfg", text.as_str());
-            haproxy_cfg::load(&["/h.cfg".into()], &haproxy_cfg::Options::default(), &world)
+            let files = haproxy_cfg::Memory::default().with("/h.cfg", text.as_str());
+            haproxy_cfg::load(&["/h.cfg".into()], &haproxy_cfg::Options::default(), &files)
                 .config
                 .unwrap()
         });
@@ -87,19 +87,19 @@ mod tests {
             ..Tracker::default()
         }];
         let backends = vec![Backend { name: "app".into(), ..Backend::default() }];
-        let now = Status {
+        let status = Status {
             failover: Some(Snapshot { trackers, ..Snapshot::default() }),
             proxies: vec![ProxyStatus { backends, ..ProxyStatus::default() }],
             ..Status::default()
         };
-        compare(model.as_ref(), config.as_ref(), now.proxies.first(), &now)
+        compare(model.as_ref(), config.as_ref(), status.proxies.first(), &status)
             .into_iter()
             .map(|it| it.subject)
             .collect()
     }
 
     #[test]
-    fn a_new_line_without_a_proxy_is_a_failure() {
+    fn new_track_proxy_without_a_proxy_interrupts() {
         let text =
             "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n track_proxy\n}\n".into();
         let model = crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn another_name_in_either_file_is_a_failure() {
+    fn renaming_a_tracked_backend_in_either_file_interrupts() {
         assert!(lost(Some("app"), Some("app")).is_empty());
         assert_eq!(lost(None, Some("pool")), ["track_proxy backend app"]);
         assert_eq!(lost(Some("pool"), None), ["track_proxy backend pool"]);

@@ -12,27 +12,32 @@ fn lines_of(text: &str) -> Outline {
     haproxy_cfg::outline(&[("h".as_ref(), text)], &Memory::new())
 }
 
-fn compared(before: &str, config: &Config, now: &ProxyStatus) -> Vec<Change> {
-    compare(&Reading::new(&lines_of(before)), &Reading::new(&config.outline()), config, now)
+fn compared(before: &str, config: &Config, status: &ProxyStatus) -> Vec<Change> {
+    compare(
+        &ParsedConfig::new(&lines_of(before)),
+        &ParsedConfig::new(&config.outline()),
+        config,
+        status,
+    )
 }
 
-fn load(world: &Memory) -> Config {
-    let loaded = haproxy_cfg::load(&["h".into()], &haproxy_cfg::Options::default(), world);
+fn load(files: &Memory) -> Config {
+    let loaded = haproxy_cfg::load(&["h".into()], &haproxy_cfg::Options::default(), files);
     let findings = loaded.lines(1);
     loaded.config.expect(&findings)
 }
 
-/// A proxy whose frontend runs.
+/// The status of a proxy with the frontend `www`.
 fn www() -> ProxyStatus {
     let www = Frontend { name: "www".into(), ..Frontend::default() };
     ProxyStatus { frontends: vec![www], ..ProxyStatus::default() }
 }
 
-fn told(after: &str) -> Vec<String> {
-    told_while("UP", after)
+fn plan_lines(after: &str) -> Vec<String> {
+    plan_lines_with_state("UP", after)
 }
 
-fn told_while(state_of_a: &str, after: &str) -> Vec<String> {
+fn plan_lines_with_state(state_of_a: &str, after: &str) -> Vec<String> {
     let server = |name: &str, state: &str| Server {
         name: name.into(),
         state: state.into(),
@@ -42,24 +47,24 @@ fn told_while(state_of_a: &str, after: &str) -> Vec<String> {
     };
     let servers = vec![server("a", state_of_a), server("b", "no check")];
     let api = Backend { name: "api".into(), servers, ..Backend::default() };
-    let now = ProxyStatus { backends: vec![api], ..www() };
-    let world = Memory::new().with("h", format!("{after}\n")).with_user("haproxy", 99);
-    let mut config = load(&world);
+    let status = ProxyStatus { backends: vec![api], ..www() };
+    let files = Memory::new().with("h", format!("{after}\n")).with_user("haproxy", 99);
+    let mut config = load(&files);
     config.global.new_worker_on_reload = after.contains("new-worker");
-    let changes = compared(BEFORE, &config, &now);
+    let changes = compared(BEFORE, &config, &status);
     changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
 }
 
 #[test]
-fn the_last_server_that_serves_is_missed() {
-    let missed = "! backend api: all servers that are currently serving are removed".to_owned();
+fn removing_all_serving_servers_interrupts() {
+    let warning = "! backend api: all servers that are currently serving are removed".to_owned();
     let without_b = BEFORE.replace(" server b 10.0.0.2:80\n", "");
-    assert!(told_while("DOWN", &without_b).contains(&missed));
-    assert!(told(&BEFORE.replace("10.0.0.", "10.0.1.")).contains(&missed));
-    assert!(!told(&BEFORE.replace("server ", "server new-")).contains(&missed));
+    assert!(plan_lines_with_state("DOWN", &without_b).contains(&warning));
+    assert!(plan_lines(&BEFORE.replace("10.0.0.", "10.0.1.")).contains(&warning));
+    assert!(!plan_lines(&BEFORE.replace("server ", "server new-")).contains(&warning));
 }
 
-/// What follows from a change of the lines of a backend. `up`: names and addresses of its servers now.
+/// The plan for a change of a backend's lines. `up`: the names and addresses of its current servers.
 fn planned(before: &str, after: &str, up: &[(&str, &str)]) -> Vec<Change> {
     let server = |&(name, address): &(&str, &str)| Server {
         name: name.into(),
@@ -70,11 +75,11 @@ fn planned(before: &str, after: &str, up: &[(&str, &str)]) -> Vec<Change> {
     };
     let servers = up.iter().map(server).collect();
     let api = Backend { name: "api".into(), servers, ..Backend::default() };
-    let now = ProxyStatus { backends: vec![api], ..www() };
+    let status = ProxyStatus { backends: vec![api], ..www() };
     let [before, after] =
         [before, after].map(|it| format!("frontend www\n bind :80\nbackend api\n{it}"));
-    let world = Memory::new().with("h", after.as_str());
-    compared(&before, &load(&world), &now)
+    let files = Memory::new().with("h", after.as_str());
+    compared(&before, &load(&files), &status)
 }
 
 fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
@@ -82,11 +87,11 @@ fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
 }
 
 #[test]
-fn only_what_is_known_to_be_harmless_is_promised() {
+fn only_known_harmless_changes_are_reported_as_harmless() {
     let second = " server b 10.0.0.2:80\n";
     let counting = "frontend f\n bind :90\n tcp-request connection reject if { nbsrv(api) lt 2 }\n";
     let computing = "frontend f\n bind :90\n use_backend %[dst_port]\n";
-    for (from, to, rules, is_promised) in [
+    for (from, to, rules, expected) in [
         (second, "", "", true),
         (second, "", counting, false),
         (second, " server b 10.0.0.3:80\n", "", false),
@@ -99,12 +104,12 @@ fn only_what_is_known_to_be_harmless_is_promised() {
         let [before, after] = [from, to].map(|it| format!(" server a 10.0.0.1:80\n{it}{rules}"));
         let changes = planned(&before, &after, &[("a", "10.0.0.1:80")]);
         let is_harmless = changes.iter().all(|it| it.judged && !it.interrupts);
-        assert_eq!(is_harmless, is_promised, "{changes:?}");
+        assert_eq!(is_harmless, expected, "{changes:?}");
     }
 }
 
 #[test]
-fn a_backup_server_takes_no_clients_now() {
+fn backup_server_counts_only_if_no_active_server_is_up() {
     let (active, backup) = (" server a 10.0.0.1:80\n", " server b 10.0.0.2:80 backup\n");
     let both = format!("{active}{backup}");
     let up = [("a", "10.0.0.1:80"), ("b", "10.0.0.2:80")];
@@ -126,8 +131,8 @@ fn dropped_runtime_changes_interrupt_if_they_take_all_servers() {
         servers: ["a", "b"].map(server).into(),
         ..Backend::default()
     };
-    let now = ProxyStatus { backends: vec![api], ..www() };
-    let told = |setting_of_b: &str| {
+    let status = ProxyStatus { backends: vec![api], ..www() };
+    let plan_lines = |setting_of_b: &str| {
         let changes = [("a", RuntimeChange::ADDED), ("b", setting_of_b)].map(|(name, setting)| {
             RuntimeChange {
                 subject: format!("server api/{name}"),
@@ -135,68 +140,69 @@ fn dropped_runtime_changes_interrupt_if_they_take_all_servers() {
                 digest: 0,
             }
         });
-        dropped(&changes, &now).iter().map(|it| it.line(false)).collect::<String>()
+        dropped(&changes, &status).iter().map(|it| it.line(false)).collect::<String>()
     };
     assert_eq!(
-        told("weight"),
+        plan_lines("weight"),
         "- server api/a: added at run time; the reload drops it\n\
          ~ server api/b: the reload resets a runtime change: weight\n"
     );
     for setting in ["address", "maintenance"] {
         assert!(
-            told(setting).contains("! backend api: all servers that are currently serving were")
+            plan_lines(setting)
+                .contains("! backend api: all servers that are currently serving were")
         );
     }
 }
 
 #[test]
-fn a_new_worker_takes_all_settings_and_keeps_nothing() {
-    assert!(told(&format!("{BEFORE}# new-worker")).is_empty());
-    let said = told(&BEFORE.replace("nbthread 2", "nbthread 2\n maxconn 9 # new-worker"));
-    assert_eq!(said[0], "+ global: `maxconn 9` is new");
-    assert!(said[1].starts_with("~ the proxy: the worker is replaced"), "{said:?}");
+fn settings_that_need_a_new_worker_report_its_replacement() {
+    assert!(plan_lines(&format!("{BEFORE}# new-worker")).is_empty());
+    let lines = plan_lines(&BEFORE.replace("nbthread 2", "nbthread 2\n maxconn 9 # new-worker"));
+    assert_eq!(lines[0], "+ global: `maxconn 9` is new");
+    assert!(lines[1].starts_with("~ the proxy: the worker is replaced"), "{lines:?}");
     for line in ["user haproxy", "set-dumpable", "insecure-setuid-wanted", "cpu-map 1/1 0"] {
         assert_eq!(
-            told(&BEFORE.replace("nbthread 2", &format!("nbthread 2\n {line}")))[1],
-            said[1]
+            plan_lines(&BEFORE.replace("nbthread 2", &format!("nbthread 2\n {line}")))[1],
+            lines[1]
         );
     }
     assert_eq!(
-        told(&BEFORE.replace("nbthread 2", "nbthread 4")),
-        ["~ global: nbthread 2 → 4", &said[1]]
+        plan_lines(&BEFORE.replace("nbthread 2", "nbthread 4")),
+        ["~ global: nbthread 2 → 4", &lines[1]]
     );
     let forks = BEFORE.replace("global", "global\n external-check\n insecure-fork-wanted");
     assert_eq!(
-        told(&forks),
+        plan_lines(&forks),
         ["+ global: `external-check` is new", "+ global: `insecure-fork-wanted` is new"]
     );
 }
 
 #[test]
-fn a_second_socket_on_a_port_takes_clients() {
+fn second_listener_on_a_port_interrupts() {
     for address in [":80", "198.51.100.1:80"] {
-        let said = told(&format!("{BEFORE}frontend b\n bind {address}\n"));
+        let lines = plan_lines(&format!("{BEFORE}frontend b\n bind {address}\n"));
         let line = format!("! frontend b: bind {address} takes connections away from frontend www");
-        assert!(said.contains(&line), "{said:?}");
+        assert!(lines.contains(&line), "{lines:?}");
     }
-    let said = told(&BEFORE.replace("bind :80", "bind :80,:82"));
-    assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
-    let said = told(&format!("{BEFORE}frontend b\n mode udp\n bind :80\n"));
-    assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
+    let lines = plan_lines(&BEFORE.replace("bind :80", "bind :80,:82"));
+    assert!(lines.iter().all(|line| !line.starts_with('!')), "{lines:?}");
+    let lines = plan_lines(&format!("{BEFORE}frontend b\n mode udp\n bind :80\n"));
+    assert!(lines.iter().all(|line| !line.starts_with('!')), "{lines:?}");
     assert!(is_bound("198.51.100.1:80", &[":80"].into()));
     assert!(!is_bound(":80", &["198.51.100.1:80"].into()));
 }
 
 #[test]
-fn a_port_of_another_program_is_told() {
+fn port_in_use_by_another_program_is_reported() {
     let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = other.local_addr().unwrap();
     let text = format!("frontend www\n bind {address}\n");
-    let world = Memory::new().with("h", text);
-    let new = load(&world);
+    let files = Memory::new().with("h", text);
+    let new = load(&files);
     let count = |bind: &str| {
         let text = format!("frontend www\n bind {bind}\n");
-        in_use(&Reading::new(&lines_of(&text)), &new).len()
+        in_use(&ParsedConfig::new(&lines_of(&text)), &new).len()
     };
     assert_eq!([":80", "/run/a"].map(count), [1, 1]);
     let own = format!(":80,*:{}", address.port());
@@ -205,8 +211,10 @@ fn a_port_of_another_program_is_told() {
 }
 
 #[test]
-fn each_change_says_whom_it_concerns() {
-    assert!(told(&BEFORE.replace(" bind", "\n\n    bind   ").replace("# old", "")).is_empty());
+fn each_change_describes_its_effect_on_clients() {
+    assert!(
+        plan_lines(&BEFORE.replace(" bind", "\n\n    bind   ").replace("# old", "")).is_empty()
+    );
     for (from, to, expected) in [
         ("bind :80\n", "bind :80\n bind :443\n", "+ frontend www: bind :443 is new"),
         (
@@ -232,13 +240,13 @@ fn each_change_says_whom_it_concerns() {
         (" check", "", "~ backend api: server a: 10.0.0.1:80 check → 10.0.0.1:80"),
         ("nbthread 2", "nbthread 2\n maxconn 9", "+ global: `maxconn 9` is new"),
     ] {
-        assert_eq!(told(&BEFORE.replace(from, to)), [expected]);
+        assert_eq!(plan_lines(&BEFORE.replace(from, to)), [expected]);
     }
     for (from, to) in [("bind :80", "bind *:80"), ("frontend www", "listen web")] {
-        let said = told(&BEFORE.replace(from, to));
-        assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
+        let lines = plan_lines(&BEFORE.replace(from, to));
+        assert!(lines.iter().all(|line| !line.starts_with('!')), "{lines:?}");
     }
-    let gone = told(BEFORE.split_at(BEFORE.find("backend api\n server").unwrap()).1);
+    let gone = plan_lines(BEFORE.split_at(BEFORE.find("backend api\n server").unwrap()).1);
     assert!(gone.contains(
         &"! frontend www: removed: clients can no longer connect to :80, :81".to_owned()
     ));
@@ -312,11 +320,11 @@ fn a_host_name_with_another_address_is_a_change() {
     let planned = |address: &str| {
         let servers =
             vec![Server { name: "a".into(), address: address.into(), ..Server::default() }];
-        let now = ProxyStatus {
+        let status = ProxyStatus {
             backends: vec![Backend { name: "api".into(), servers, ..Backend::default() }],
             ..www()
         };
-        resolved(&Reading::new(&lines_of(text)), &config, &now)
+        resolved(&ParsedConfig::new(&lines_of(text)), &config, &status)
             .into_iter()
             .map(|it| it.with_values.unwrap_or(it.what))
             .collect::<String>()
