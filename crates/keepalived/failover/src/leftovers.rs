@@ -2,51 +2,46 @@
 
 use std::fs::File;
 
+use keepalived_conf::model::Address;
 use netlink::Netlink;
 use netlink::ipvs::{IpvsKernel as _, OpenError};
 use vrrp::{RouterId, Time};
 
 use crate::firewall::Firewall;
-use crate::kernel::{KernelState, Owner};
-use crate::load;
-use crate::plan::Holding;
+use crate::kernel::{KernelState, ObjectSet, Owner};
+use crate::plan::read_model;
 use crate::store::Store;
 use crate::sync_daemon::open_ipvs;
 use crate::vmac::Devices;
 
-/// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
-/// knows of them, the packet filter's rules, the VMACs, and the synchronisation daemon of an instance. The
-/// supervisor calls this when no process of the role does it: another node has them by now.
-/// `keep_addresses`: addresses, routes, rules and VMACs stay.
+/// Removes the virtual addresses, routes and rules of a configuration and of the state store from the kernel, and also
+/// the firewall rules, the VMACs and an instance's sync daemon. The supervisor calls this when no role process can:
+/// another node has taken over by then. With `keep_addresses`, addresses, routes, rules and VMACs stay.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
 pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
-    let mut model = load::model(configuration)?;
+    let mut model = read_model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
-    let (store, found) = store.map_err(|error| error.to_string())?;
+    let (store, _) = store.map_err(|error| error.to_string())?;
     let netlink = Netlink::open().map_err(|error| error.to_string())?;
     let kernel = KernelState::new(Box::new(netlink));
     let mut kernel = kernel.map_err(|error| error.to_string())?;
-    if found.earlier {
-        kernel.inherit(&store.kept().unmarked);
-    }
-    let mut devices = Devices::default();
-    devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
-    devices.replaced_filter = store.kept().replaced_filter;
-    devices.settle(&mut model, &mut kernel);
+    kernel.inherit(&store.general().unmarked);
+    let mut devices = Devices::resume(store.devices());
+    devices.prepare(&mut model, &mut kernel);
     if keep_addresses {
         devices.abandon();
     } else {
-        kernel.note_virtual(model.virtual_addresses().map(keepalived_conf::model::Address::ip));
-        kernel.define(Owner::Static, Holding::statics(&model));
+        kernel.set_virtual(model.virtual_addresses().map(Address::ip));
+        kernel.define(Owner::Static, ObjectSet::statics(&model));
         for (instance, id) in model.vrrp.iter().zip(0..) {
             let owner = Owner::Router(RouterId(id));
-            kernel.define(owner, Holding::of(instance));
+            kernel.define(owner, ObjectSet::of(instance));
             kernel.sweep(owner);
         }
     }
-    for index in kernel.overtaken() {
+    for index in kernel.take_misordered() {
         if let Some(link) = kernel.link_at(index) {
             devices.promote_secondaries(&link.name);
         }
@@ -68,7 +63,7 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     Ok(())
 }
 
-/// The module is not loaded for this: without it no daemon runs.
+/// Does not load the IPVS module: without it, no daemon can be running.
 fn stop_sync_daemon(namespace: Option<&str>) -> Result<(), OpenError> {
     Ok(open_ipvs(namespace, false)?.stop_daemons()?)
 }

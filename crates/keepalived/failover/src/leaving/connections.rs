@@ -32,7 +32,7 @@ const PROXY_CLOSE_INTERVAL: Duration = Duration::from_millis(5);
 /// The most time for resets: enough for 100,000 connections.
 const RESET_TIME: Duration = Duration::from_secs(2);
 
-/// Virtual IPs, and what is around them on this machine.
+/// Virtual IPs, and the networks around them on this machine.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Site {
     /// The interface of each, or the parent of its VMAC, and the subnets there.
@@ -51,31 +51,28 @@ pub(super) struct Target {
     pub(super) leaving_routes: Vec<Network>,
 }
 
-/// The thread's state.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
-    /// The addresses that the proxies take for leaving.
+    /// The addresses that the proxies treat as leaving.
     leaving: HashSet<IpAddr>,
     conntrack: Option<Conntrack>,
 }
 
 impl Worker {
-    /// # Errors
-    /// The kernel cannot list TCP sockets.
     pub(super) fn survey(
         &mut self,
         targets: &HashMap<IpAddr, Target>,
         site: &Site,
     ) -> Result<Survey, KernelError> {
         let (leaving, others) = targets.keys().partition(|ip| targets[ip].scope.is_leaving);
-        ask_proxies(&(&self.leaving - &leaving), AddressAction::Stay);
+        query_proxies(&(&self.leaving - &leaving), AddressAction::Stay);
         self.leaving = leaving;
         if targets.is_empty() {
             return Ok(Survey::default());
         }
-        let mut datagrams = ask_proxies(&self.leaving, AddressAction::Leave).1;
-        datagrams.extend(ask_proxies(&others, AddressAction::Count).1);
-        // The kernel cannot filter by that option, so it is only asked for where such sockets can work.
+        let mut datagrams = query_proxies(&self.leaving, AddressAction::Leave).1;
+        datagrams.extend(query_proxies(&others, AddressAction::Count).1);
+        // The kernel cannot filter by that option, so it is only requested where such sockets can work.
         let transparent_except = may_have_policy_routing().then(|| site.local.clone());
         let selection = Selection { transparent_except, ..Selection::on(targets.keys().copied()) };
         let flows = datagrams.into_iter().chain(tcp_flows(&selection)?);
@@ -83,7 +80,7 @@ impl Worker {
         for [source, destination] in
             BTreeSet::from_iter(survey.addresses.values().filter_map(|it| it.sample))
         {
-            // A stateful firewall then drops the probe, and the obstacle says so.
+            // A stateful firewall then drops the probe, which is reported as an obstacle.
             if let Err(error) = self.establish(source, destination) {
                 log::debug!("cannot make the probe of a drain count as established: {error}");
             }
@@ -182,8 +179,6 @@ pub(super) fn parse_flows(text: &str) -> impl Iterator<Item = Flow> {
     })
 }
 
-/// # Errors
-/// The kernel cannot list TCP sockets.
 pub(super) fn tcp_flows(
     selection: &Selection,
 ) -> Result<impl Iterator<Item = Flow> + use<>, KernelError> {
@@ -191,14 +186,12 @@ pub(super) fn tcp_flows(
     Ok(all.map(|it| Flow { protocol: TCP, local: it.local, peer: it.peer }))
 }
 
-/// What is open on these addresses, for a dry run.
-///
-/// # Errors
-/// The kernel cannot list TCP sockets.
+/// The open connections on these addresses, for a dry run.
 pub(super) fn by_port(addresses: &[IpAddr]) -> Result<Vec<OpenConnections>, KernelError> {
     let selection = Selection::on(addresses.iter().copied());
     let mut counts = BTreeMap::<_, u64>::new();
-    for flow in tcp_flows(&selection)?.chain(ask_proxies(&selection.local, AddressAction::Count).1)
+    for flow in
+        tcp_flows(&selection)?.chain(query_proxies(&selection.local, AddressAction::Count).1)
     {
         *counts.entry((flow.local, flow.protocol)).or_default() += 1;
     }
@@ -211,7 +204,7 @@ pub(super) fn by_port(addresses: &[IpAddr]) -> Result<Vec<OpenConnections>, Kern
     Ok(all.collect())
 }
 
-/// Addresses whose connections are to be closed, and whether each is back. Clones share that.
+/// Addresses whose connections are to be closed, and whether each has returned. Clones share the flags.
 #[derive(Clone, Debug)]
 pub(super) struct Close(Arc<HashMap<IpAddr, AtomicBool>>);
 
@@ -235,7 +228,7 @@ pub(super) fn close(closes: &[Close]) -> Vec<u64> {
     let start = Instant::now();
     let close_in_proxies = || {
         let action = AddressAction::Close { opened_before: Clock::Monotonic.now() };
-        ask_proxies(&selection.local.iter().copied().filter(is_wanted).collect(), action)
+        query_proxies(&selection.local.iter().copied().filter(is_wanted).collect(), action)
     };
     let (mut sessions, datagrams) = close_in_proxies();
     while sessions > 0 && start.elapsed() < PROXY_CLOSE_TIME {
@@ -262,7 +255,7 @@ pub(super) fn log_failed_reset(error: &KernelError) {
 }
 
 /// Returns how many client connections the proxies have on these addresses, and those of them that are not TCP.
-fn ask_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<Flow>) {
+fn query_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<Flow>) {
     let (mut total, mut all) = (0, Vec::new());
     if addresses.is_empty() {
         return (total, all);
