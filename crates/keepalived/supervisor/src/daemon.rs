@@ -17,6 +17,7 @@
 //! | scheduled reloads | `schedule` |
 //! | restart backoff | [`process::restart`] |
 //! | reloads | `reload`, `settings` |
+//! | whether a reload of other files would be refused | `preflight` |
 //! | looking up users, scripts and keys | `queries` |
 //! | requests that roles make for their clients | `requests` |
 //! | `standfast upgrade` | `upgrade` |
@@ -26,6 +27,7 @@ mod bfd_states;
 mod comparer;
 mod core_pattern;
 mod journals;
+mod preflight;
 pub mod queries;
 mod reload;
 pub(crate) mod requests;
@@ -53,6 +55,7 @@ use control::supervisor::{Dump, LogOptions, Reason, ToRole};
 use core_pattern::CorePattern;
 use keepalived_conf::model::Model;
 use queries::{Lookups, QUERY_DONE};
+pub use preflight::reload_refusal;
 pub use reload::missing;
 use requests::ReloadState;
 use role::{PID_WRITE_INTERVAL, Role};

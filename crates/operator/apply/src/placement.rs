@@ -1,7 +1,8 @@
 //! Decides which file goes where on each node. No I/O: the caller supplies the files of this machine.
 //!
 //! A FILE replaces the file that a node's service reads at the same path, or else under the same name. Otherwise its
-//! content must be a haproxy.cfg or a keepalived.conf, and it replaces that.
+//! content must be a haproxy.cfg or a keepalived.conf, and it replaces that. A new file goes into the directory of the
+//! same name that a service reads.
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use super::protocol::{Inventory, Kind, Listed, NewFile};
 /// A file on the command line.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
-    /// As the operator wrote it.
+    /// The path as the operator wrote it.
     pub(super) given: PathBuf,
     pub(super) absolute: PathBuf,
     /// Its path without symbolic links.
@@ -25,17 +26,19 @@ pub(super) struct Source {
     pub(super) node: Option<String>,
     /// It was found in a directory, which may also have files that no service reads.
     pub(super) is_optional: bool,
+    /// The file or directory on the command line, as an absolute path.
+    pub(super) argument: PathBuf,
     pub(super) file: NewFile,
 }
 
-/// A node, as far as it matters for placing files.
+/// The properties of a node that matter for placing files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     /// Its name in messages.
     pub(super) label: String,
-    /// The names that mean this node and no other.
+    /// The names that identify this node and no other.
     pub(super) names: BTreeSet<String>,
-    /// The command runs on it.
+    /// The command runs on this node.
     pub(super) is_local: bool,
     /// The result of the last staging.
     pub(super) services: Vec<Inventory>,
@@ -44,7 +47,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Takes the result of a staging.
+    /// Records the result of a staging.
     pub(super) fn update(&mut self, services: Vec<Inventory>) {
         let all = services.iter().flat_map(|it| it.files.iter().chain(&it.folders));
         self.protected.extend(all.filter(|(_, it)| it.is_protected).map(|(path, _)| path.clone()));
@@ -52,7 +55,7 @@ impl Node {
     }
 }
 
-/// What the machine on which the command runs provides.
+/// The machine on which the command runs.
 pub(super) trait Machine {
     /// The file at this path; `None` if there is no regular file.
     ///
@@ -74,7 +77,7 @@ pub(super) trait Machine {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Placed {
     pub(super) file: NewFile,
-    /// The index of its source; `None`: the configuration reads it.
+    /// The index of its source; `None` for a dependency of the configuration.
     pub(super) source: Option<usize>,
 }
 
@@ -98,15 +101,15 @@ pub(super) fn place(
     for source in sources {
         let destinations = nodes.iter().map(|node| destination(source, node));
         let destinations = destinations.collect::<Result<Vec<_>, _>>()?;
-        let addressees = addressees(source, nodes, &destinations, machine);
-        let is_shared = is_shared(source, &destinations, &addressees, machine);
-        rules.push((destinations, addressees, is_shared));
+        let named_nodes = named_nodes(source, nodes, &destinations, machine);
+        let is_shared = is_shared(source, &destinations, &named_nodes, machine);
+        rules.push((destinations, named_nodes, is_shared));
     }
     let mut all = Vec::new();
     for (at, node) in nodes.iter().enumerate() {
         let mut candidates: BTreeMap<&Path, Vec<usize>> = BTreeMap::new();
-        for (index, (destinations, addressees, _)) in rules.iter().enumerate() {
-            let is_allowed = sources[index].node.is_none() || addressees.contains(&at);
+        for (index, (destinations, named_nodes, _)) in rules.iter().enumerate() {
+            let is_allowed = sources[index].node.is_none() || named_nodes.contains(&at);
             if let Some((_, path)) = destinations[at].as_ref().filter(|_| is_allowed) {
                 candidates.entry(path).or_default().push(index);
             }
@@ -135,7 +138,7 @@ pub(super) fn place(
 /// Checks the final result of [`place`]; returns the optional sources that are not used.
 ///
 /// # Errors
-/// A source goes nowhere, or no node runs the service that would read it.
+/// A source has no destination, or no node runs the service that would read it.
 pub(super) fn verify<'a>(
     sources: &'a [Source],
     nodes: &[Node],
@@ -167,7 +170,7 @@ pub(super) fn verify<'a>(
             Some(readers) => {
                 return Err(format!("{given}: {} is not running on any node", readers[0].kind));
             }
-            None if source.is_optional && language(source).is_none() => unused.push(source),
+            None if is_irrelevant(source, nodes) => unused.push(source),
             None => return Err(format!("{given}: {}", why_unplaced(source, nodes))),
         }
     }
@@ -175,6 +178,18 @@ pub(super) fn verify<'a>(
         true => Err("no service on any node reads one of these files".to_owned()),
         false => Ok(unused),
     }
+}
+
+/// Whether a source without a placement is a file of a directory that no service is meant to read, such as a README.
+fn is_irrelevant(source: &Source, nodes: &[Node]) -> bool {
+    if !source.is_optional || language(source).is_some() {
+        return false;
+    }
+    let is_wanted = |node: &Node| match destination(source, node) {
+        Ok(Some((_, path))) => !node.protected.contains(&path),
+        _ => suitable_folders(source, node).next().is_some(),
+    };
+    !nodes.iter().any(is_wanted)
 }
 
 fn why_unplaced(source: &Source, nodes: &[Node]) -> String {
@@ -203,6 +218,16 @@ fn why_unplaced(source: &Source, nodes: &[Node]) -> String {
         (None, Some(kind)) => {
             format!("{kind} is not running on {labels}; --nodes selects the nodes")
         }
+        (None, None)
+            if let Some((_, folder)) =
+                nodes.iter().flat_map(|it| suitable_folders(source, it)).next() =>
+        {
+            format!(
+                "no configuration on {labels} reads a file with this name. To add it to a directory \
+             such as {}, apply it from that path or from a directory with the same name",
+                folder.display()
+            )
+        }
         (None, None) => format!(
             "no configuration on {labels} reads a file with this name. Give it the name of the file \
              that it replaces, or apply it with a haproxy.cfg that reads it"
@@ -229,7 +254,7 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
         Some((service, service.main.clone()?))
     };
     match named[..] {
-        [] => Ok(by_content()),
+        [] => Ok(by_content().or_else(|| by_folder(source, node))),
         [(service, (path, _))] => Ok(Some((service, path.clone()))),
         [(_, (first, _)), (_, (second, _)), ..] => Err(format!(
             "{}: {} reads both {} and {}. Put the file at the path that it replaces, and apply it \
@@ -242,9 +267,62 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
     }
 }
 
+/// The destination of a new file: the suitable directory whose path has the longest common ending with that of the
+/// source's directory. `None` if no name matches, or if two match equally well.
+fn by_folder<'a>(source: &Source, node: &'a Node) -> Option<Destination<'a>> {
+    let (parent, name) = source.absolute.parent().zip(source.absolute.file_name())?;
+    let common = |folder: &Path| {
+        folder.iter().rev().zip(parent.iter().rev()).take_while(|(a, b)| a == b).count()
+    };
+    // A path that the configuration names and the node lacks may be a new directory.
+    let missing = node.services.iter().filter(|_| has_certificate(source)).flat_map(|service| {
+        let missing = service.files.iter().filter(|(_, it)| it.on_disk.is_none());
+        missing.map(move |(path, _)| (service, path))
+    });
+    let mut folders: Vec<_> = suitable_folders(source, node).chain(missing).collect();
+    folders.arrange_by_key(|(_, path)| common(path));
+    let (service, best) = folders.pop()?;
+    let second = folders.last().map_or(0, |(_, path)| common(path));
+    (common(best) > second).then(|| (service, best.join(name)))
+}
+
+/// The directories from which a service reads all files of the source's type.
+fn suitable_folders<'a>(
+    source: &Source,
+    node: &'a Node,
+) -> impl Iterator<Item = (&'a Inventory, &'a PathBuf)> {
+    let is_certificate = has_certificate(source);
+    let part_of = match source.absolute.extension().and_then(|it| it.to_str()) {
+        Some("cfg") => Some(Kind::Proxy),
+        Some("conf") => Some(Kind::Daemon),
+        _ => None,
+    };
+    // The files of a directory with the live configuration are already where they belong.
+    let mut files = node.services.iter().flat_map(|it| &it.files);
+    let is_live = files.any(|(path, it)| it.is_configuration && path.starts_with(&source.argument));
+    let only = source.absolute.parent().filter(|_| is_live);
+    node.services.iter().flat_map(move |service| {
+        let suitable = service.folders.iter().filter(move |(path, folder)| {
+            let is_suitable = if folder.is_configuration {
+                part_of == Some(service.kind)
+            } else {
+                is_certificate
+            };
+            is_suitable && only.is_none_or(|it| it == *path) && !node.protected.contains(*path)
+        });
+        suitable.map(move |(path, _)| (service, path))
+    })
+}
+
+/// Whether the source has a certificate or a CRL.
+fn has_certificate(source: &Source) -> bool {
+    let text = text(source);
+    ["CERTIFICATE-----", "X509 CRL-----"].iter().any(|it| text.contains(it))
+}
+
 /// The nodes that a source names: by `NODE=`, by being this node's own keepalived.conf, by a word of its file name, or
 /// by its directory.
-fn addressees(
+fn named_nodes(
     source: &Source,
     nodes: &[Node],
     destinations: &[Option<Destination<'_>>],
@@ -267,7 +345,7 @@ fn addressees(
 fn is_shared(
     source: &Source,
     destinations: &[Option<Destination<'_>>],
-    addressees: &[usize],
+    named_nodes: &[usize],
     machine: &dyn Machine,
 ) -> bool {
     let of_daemon = destinations.iter().flatten().filter(|(it, _)| it.kind == Kind::Daemon);
@@ -283,7 +361,7 @@ fn is_shared(
         return true;
     }
     // Nodes that run the same file now can share the next one, unless it belongs to one node.
-    let belongs_to_one = !addressees.is_empty()
+    let belongs_to_one = !named_nodes.is_empty()
         || source.real == machine.own_keepalived_conf()
         || mentions(source, machine.name());
     !belongs_to_one && contents.iter().all(|it| *it == contents[0])
@@ -301,7 +379,7 @@ fn mentions(source: &Source, name: &str) -> bool {
         || file.match_indices(name).any(is_word)
 }
 
-/// The service whose main file has content like this.
+/// The service whose configuration language the source is written in.
 fn language(source: &Source) -> Option<Kind> {
     const BLOCKS: [&str; 5] =
         ["global_defs", "vrrp_instance", "virtual_server", "announce_instance", "include"];
@@ -344,11 +422,11 @@ fn add_dependencies(
         // One file may be read under several paths.
         let taken = placement.keys().filter_map(|it| service.files.get(it));
         let taken: BTreeSet<_> = taken.map(|it| &it.real).collect();
-        // The node cannot know what a directory of certificates has here.
+        // The node cannot know the contents of a certificate directory on this machine.
         let folders = service.folders.iter();
         let folders =
             folders.filter(|(path, it)| !it.is_configuration && !node.protected.contains(*path));
-        // A file that it lacks may be such a directory.
+        // A path that the node lacks may be such a directory.
         let missing = service.files.iter().filter(|(_, it)| it.on_disk.is_none());
         let entries: Vec<_> =
             folders.chain(missing).flat_map(|(path, _)| machine.entries(path)).collect();

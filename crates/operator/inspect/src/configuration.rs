@@ -19,13 +19,12 @@ pub use self::nodes::{Found, Node, is_haproxy, sort};
 pub use self::process::Process;
 pub use self::texts::{CheckEnvironment, Texts};
 
-/// The usual files of this machine, or those that were named, for commands that need what they say.
+/// Loads and checks the named files, or this machine's default ones.
 pub fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
     read_from(paths, &Texts::default(), scope)
 }
 
-/// Like [`read`], with the contents that `texts` keeps in place of those on disk. The files that a haproxy.cfg has read
-/// are listed by [`proxy_admin::inputs::inventory`].
+/// Like [`read`], with the contents that `texts` keeps in place of those on disk.
 pub(crate) fn read_from(
     paths: &[PathBuf],
     texts: &Texts,

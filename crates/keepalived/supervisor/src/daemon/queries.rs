@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use control::daemon::{ChangedSettings, Verdict};
@@ -138,6 +138,18 @@ pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
     let (queries, mut now) = (Queries::of(model), Outside::default());
     queries.answers(|found| now.clone_from(found));
     queries.settle(&now, &Outside::default()).unusable
+}
+
+/// The message for the first unusable check or key that `next` uses, unless `active` has it too or it is `accepted`.
+pub(super) fn newly_unusable(
+    config: &Path,
+    [active, next]: [&Queries; 2],
+    unusable: &[Unusable],
+    accepted: &[&String],
+) -> Option<String> {
+    let is_known = |it: &Unusable| active.has_check(it, next) || accepted.contains(&&it.what);
+    let Unusable { what, why, .. } = unusable.iter().find(|it| it.is_used && !is_known(it))?;
+    Some(format!("{}: {what}: {why}", config.display()))
 }
 
 /// The files with keys, tokens and the API's certificate whose content a reload would replace.
@@ -387,14 +399,13 @@ impl Supervisor {
     /// Why a configuration is refused if it uses a check that cannot be run or a key that cannot be read, unless the
     /// daemon has already run with that error. A misspelt path must neither disable a check nor cost an address.
     fn unusable_reason(&self, next: &Queries, settled: &QueryResults) -> Option<String> {
-        let is_known = |it: &Unusable| {
-            self.lookups.queries.has_check(it, next)
-                || self.lookups.missing_in_use().any(|what| *what == it.what)
-                || self.accepted_errors.contains(&it.what)
-        };
-        let Unusable { what, why, .. } =
-            settled.unusable.iter().find(|it| it.is_used && !is_known(it))?;
-        Some(format!("{}: {what}: {why}", self.options.config.display()))
+        let accepted: Vec<_> = self.lookups.missing_in_use().chain(&self.accepted_errors).collect();
+        newly_unusable(
+            &self.options.config,
+            [&self.lookups.queries, next],
+            &settled.unusable,
+            &accepted,
+        )
     }
 
     /// Handles the results of a query that has ended or timed out.

@@ -24,6 +24,7 @@ use super::role_table::RoleKind;
 use super::settings::Settings;
 use super::{Supervisor, process_name};
 use crate::machine::{self, ThisMachine};
+use crate::options::Options;
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
@@ -98,7 +99,7 @@ pub fn missing(model: &Model) -> Vec<String> {
 }
 
 /// The sections that `track_proxy` names, each with the error message for its absence.
-fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
+pub(super) fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
     model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
         let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
         let error =
@@ -137,8 +138,8 @@ impl Supervisor {
         reading::log_findings(&read);
         self.write_findings(&read);
         self.reload_state.compare(&read.sources);
-        self.reload_state.error = self.unredacted_error(&read);
-        self.refusal_reason(&read).map_or(Ok(read), Err)
+        self.reload_state.error = self.baseline().unredacted_error(&read);
+        self.baseline().refusal_reason(&read).map_or(Ok(read), Err)
     }
 
     /// Reports why a reload was refused.
@@ -167,6 +168,23 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn baseline(&self) -> Baseline<'_> {
+        Baseline {
+            options: &self.options,
+            settings: &self.settings,
+            known_errors: &self.known_errors,
+        }
+    }
+}
+
+/// The active configuration, against which the text of a new one is checked.
+pub(super) struct Baseline<'a> {
+    pub(super) options: &'a Options,
+    pub(super) settings: &'a Settings,
+    pub(super) known_errors: &'a HashSet<String>,
+}
+
+impl Baseline<'_> {
     /// The first error that the current configuration does not have.
     fn new_error<'r>(&self, read: &'r Read) -> Option<&'r Diagnostic> {
         read.errors().find(|error| !self.known_errors.contains(&error.message))
@@ -223,7 +241,9 @@ impl Supervisor {
         }
         None
     }
+}
 
+impl Supervisor {
     /// Sends a valid configuration to the roles. Returns the reason on failure.
     pub(super) fn apply_configuration(&mut self, read: &Read) -> Option<String> {
         let settings = Settings::of(&read.model);

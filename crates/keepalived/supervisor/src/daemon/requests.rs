@@ -318,8 +318,8 @@ impl Supervisor {
         let read = reading::read(&self.options.config, &self.options)?;
         let Difference { text, changes } = self.reload_state.difference_to(&read.sources);
         (verdict.difference, verdict.changes) = (text, changes);
-        if let Some(reason) = self.refusal_reason(&read) {
-            verdict.error = self.unredacted_error(&read);
+        if let Some(reason) = self.baseline().refusal_reason(&read) {
+            verdict.error = self.baseline().unredacted_error(&read);
             return Err(reason);
         }
         if !verdict.difference.is_empty()

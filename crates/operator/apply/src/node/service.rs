@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use control::proxy::Part;
 use findings::files::{FileSystem, MemoryFiles, ReadError};
-use haproxy_cfg::inputs::{self, Input};
-use haproxy_cfg::{Environment, PassphraseCommand, System};
+use haproxy_cfg::{Config, Environment, PassphraseCommand, System};
 use inspect::api::{Api, Target};
 use inspect::configuration::Texts;
 use inspect::terminal::Presentation;
 use keepalived_conf::files::PlainFiles;
 use keepalived_conf::model::Model;
+use manifest::Purpose;
 use proxy_master::{Invocation, RunningMaster};
 use sorting::Arrange as _;
 use supervisor::names::MachineNames;
@@ -26,32 +27,32 @@ use inspect::api;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
-/// A proxy or the daemon. One that is installed but not running has loaded nothing.
+/// A proxy or the daemon. A service that is installed but not running has loaded nothing.
 #[derive(Debug)]
 pub(super) struct Service {
     program: Program,
     pub(super) loaded: Loaded,
     pub(super) is_running: bool,
-    /// Why it cannot be changed: a process that is not reachable serves in its place.
-    pub(super) obstacle: Option<String>,
+    /// Why the service cannot be changed: a process that this command cannot reload is running instead.
+    pub(super) blocker: Option<String>,
 }
 
 #[derive(Debug)]
 enum Program {
     Proxy { invocation: Box<Invocation>, master: Option<Box<RunningMaster>> },
-    Daemon { main: PathBuf, config_id: Option<String> },
+    Daemon { main: PathBuf, config_id: Option<String>, pid: Option<u32> },
 }
 
-/// The result of loading a service's configuration with other files.
+/// The result of loading a service's configuration with some files replaced.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) inventory: Inventory,
-    /// Why the proxy would refuse it.
+    /// Why the proxy would refuse the configuration.
     pub(super) error: Option<String>,
-    /// The interfaces and addresses that the daemon would need, and this node lacks.
-    pub(super) unmet: Vec<String>,
+    /// The proxy's frontends and backends.
+    pub(super) parts: Vec<Part>,
     pub(super) endpoints: Endpoints,
-    /// The other files that it has read, under the names that it used.
+    /// The replaced files that were read, under the names that the configuration used.
     used: BTreeMap<PathBuf, Content>,
 }
 
@@ -61,7 +62,7 @@ impl Reading {
         self.inventory.files.iter().filter(|(_, it)| !it.is_protected).map(|(path, _)| path)
     }
 
-    /// Gives the other files to `standfast plan`.
+    /// Passes the replaced files to `standfast plan`.
     pub(super) fn share(&self, texts: &Texts) {
         self.used.iter().for_each(|(path, it)| texts.keep(path, it.bytes().to_vec()));
     }
@@ -70,7 +71,7 @@ impl Reading {
 /// Finds all services.
 ///
 /// # Errors
-/// One does not respond, or its version is too old.
+/// A service does not respond, or its version is too old.
 pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
     let masters = RunningMaster::all().map_err(|it| format!("cannot query the proxy: {it}"))?;
     let running = match api::running(api) {
@@ -96,14 +97,14 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
         None => {
             let main = inspect::services::failover();
             let config_id = inspect::services::config_id(&main);
-            all.extend(Service::stopped(Program::Daemon { main, config_id }));
+            all.extend(Service::stopped(Program::Daemon { main, config_id, pid: None }));
         }
     }
     Ok(all)
 }
 
 /// Why the files of a service that seems to be stopped cannot be applied.
-fn obstacle(kind: Kind) -> Option<String> {
+fn blocker(kind: Kind) -> Option<String> {
     let (original, name) =
         if kind == Kind::Proxy { ("haproxy", "HAProxy") } else { ("keepalived", "Keepalived") };
     if kind == Kind::Proxy && control::proxies::running().iter().any(|it| !it.stopping) {
@@ -124,7 +125,7 @@ impl Service {
             invocation: master.invocation.clone().into(),
             master: Some(master.into()),
         };
-        Self { program, loaded, is_running: true, obstacle: None }
+        Self { program, loaded, is_running: true, blocker: None }
     }
 
     fn of_daemon(running: api::Running) -> Result<Self, String> {
@@ -144,16 +145,20 @@ impl Service {
                 files.insert(path, on_disk.filter(is_same).or_else(|| Some(bytes.clone().into())));
             }
         }
-        let program = Program::Daemon { main, config_id: running.configuration.config_id };
-        Ok(Self { program, loaded: Loaded { files, folders }, is_running: true, obstacle: None })
+        let program = Program::Daemon {
+            main,
+            config_id: running.configuration.config_id,
+            pid: Some(running.status.daemon.pid),
+        };
+        Ok(Self { program, loaded: Loaded { files, folders }, is_running: true, blocker: None })
     }
 
     /// `None`: this node does not have the service.
     fn stopped(program: Program) -> Option<Self> {
         let mut service =
-            Self { program, loaded: Loaded::default(), is_running: false, obstacle: None };
-        service.obstacle = obstacle(service.kind());
-        (service.obstacle.is_some() || service.paths().iter().any(|it| it.exists()))
+            Self { program, loaded: Loaded::default(), is_running: false, blocker: None };
+        service.blocker = blocker(service.kind());
+        (service.blocker.is_some() || service.paths().iter().any(|it| it.exists()))
             .then_some(service)
     }
 
@@ -164,7 +169,7 @@ impl Service {
         }
     }
 
-    /// Its kind and what it runs, as [`change::Change`] takes them.
+    /// The kind of the service and its loaded files, as [`change::Change`] takes them.
     pub(super) fn state(&self) -> (Kind, &Loaded) {
         (self.kind(), &self.loaded)
     }
@@ -179,7 +184,7 @@ impl Service {
 
     /// For the daemon: its id for `@ID` lines, and its configuration with these files in place.
     pub(super) fn model(&self, files: &Files) -> Option<(String, Model)> {
-        let Program::Daemon { main, config_id } = &self.program else { return None };
+        let Program::Daemon { main, config_id, .. } = &self.program else { return None };
         Some(load_daemon(main, config_id.as_deref(), &Overlay::new(files, &Invocation::default())))
     }
 
@@ -194,10 +199,17 @@ impl Service {
                 };
                 let endpoints = config.as_ref().map(probes::of_proxy).unwrap_or_default();
                 let paths = invocation.paths();
+                let manifest = config.as_ref().map(|it| &it.inputs.manifest);
                 let is_protected = |path: &Path| {
-                    let input = config.as_ref().and_then(|it| it.inputs.files.get(path));
-                    input.is_some_and(|input| is_protected(path, input))
+                    manifest
+                        .and_then(|it| it.get(path))
+                        .is_some_and(|it| !it.counts_for(Purpose::Apply))
                 };
+                // The loader also tests whether a path is a directory, without reading its files.
+                overlay
+                    .listed
+                    .borrow_mut()
+                    .retain(|path| manifest.is_none_or(|it| it.get(path).is_some()));
                 let is_part = |path: &Path| {
                     paths.iter().any(|it| it == path)
                         || proxy_master::is_configuration(path, &paths)
@@ -207,16 +219,16 @@ impl Service {
                 if let [(only, _)] = parts.collect::<Vec<_>>()[..] {
                     reading.inventory.main = Some(only.clone());
                 }
-                Reading { error, ..reading }
+                Reading { error, parts: config.iter().flat_map(parts_of).collect(), ..reading }
             }
-            Program::Daemon { main, config_id } => {
+            Program::Daemon { main, config_id, .. } => {
                 let invocation = Invocation::default();
                 let overlay = Overlay::new(files, &invocation);
                 let (_, model) = load_daemon(main, config_id.as_deref(), &overlay);
                 let mut reading =
                     self.reading(overlay, probes::of_daemon(&model), |_| true, |_| false);
                 reading.inventory.main = Some(main.clone());
-                Reading { unmet: supervisor::daemon::missing(&model), ..reading }
+                reading
             }
         }
     }
@@ -241,12 +253,26 @@ impl Service {
         };
         let inventory = Inventory {
             kind: self.kind(),
-            is_running: self.is_running || self.obstacle.is_some(),
+            is_running: self.is_running || self.blocker.is_some(),
             main: None,
             files: overlay.read.take().into_iter().map(listed).collect(),
             folders: overlay.listed.take().into_iter().map(|it| listed((it, None))).collect(),
         };
-        Reading { inventory, error: None, unmet: Vec::new(), endpoints, used: overlay.used.take() }
+        Reading { inventory, error: None, parts: Vec::new(), endpoints, used: overlay.used.take() }
+    }
+
+    /// For the daemon: why it would refuse these files, once the proxy has `new_parts`.
+    pub(super) fn refusal(&self, files: &Files, new_parts: &[Part]) -> Option<String> {
+        let Program::Daemon { config_id, pid, .. } = &self.program else { return None };
+        let Some(pid) = *pid else {
+            // A start tolerates more than a reload, but an interface that is newly missing is probably a mistake.
+            let missing = |files| Some(supervisor::daemon::missing(&self.model(files)?.1));
+            let known = missing(&self.loaded.files)?;
+            return missing(files)?.into_iter().find(|it| !known.contains(it));
+        };
+        let invocation = Invocation::default();
+        let overlay = Overlay::new(files, &invocation);
+        supervisor::daemon::reload_refusal(pid, config_id.as_deref(), &overlay, new_parts)
     }
 
     /// Whether the daemon would accept its files now. It refuses to track a backend that the proxy does not have yet.
@@ -254,7 +280,7 @@ impl Service {
         self.kind() == Kind::Daemon && reload_daemon(api, true).is_ok()
     }
 
-    /// Reloads it, and waits for the result.
+    /// Reloads the service, and waits for the result.
     ///
     /// # Errors
     /// The reload is refused.
@@ -283,12 +309,11 @@ fn load_daemon(main: &Path, config_id: Option<&str>, overlay: &Overlay<'_>) -> (
     (options.config_id, keepalived_conf::lower::consume(tree, &MachineNames::default()).model)
 }
 
-/// Whether a file belongs to the running proxy or to the operating system.
-fn is_protected(path: &Path, input: &Input) -> bool {
-    let is_system_ca = || [path, &real_path(path)].into_iter().any(haproxy_cfg::is_system_ca);
-    input.is_generated
-        || input.kind == inputs::Kind::System
-        || input.kind == inputs::Kind::Trust && is_system_ca()
+fn parts_of(config: &Config) -> impl Iterator<Item = Part> {
+    config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| {
+        let frontend = it.kind.is_frontend().then(|| Part::Frontend(it.name.to_string()));
+        frontend.into_iter().chain(it.kind.is_backend().then(|| Part::Backend(it.name.to_string())))
+    })
 }
 
 fn folder_of_pattern(pattern: &str) -> Option<PathBuf> {
@@ -310,7 +335,7 @@ pub(crate) fn real_path(path: &Path) -> PathBuf {
 /// The file system with some files replaced or removed. It records what a configuration reads.
 struct Overlay<'a> {
     files: &'a Files,
-    /// The same by real path: a configuration may name a file in several ways.
+    /// The same files by real path, because a configuration may name a file in several ways.
     by_real_path: BTreeMap<PathBuf, Option<&'a Content>>,
     invocation: &'a Invocation,
     /// The files that were read or looked for, with the digest of what is on disk.
@@ -333,15 +358,13 @@ impl<'a> Overlay<'a> {
 
     fn file(&self, path: &Path, on_disk: Result<Vec<u8>, ReadError>) -> Result<Vec<u8>, ReadError> {
         let absolute = self.invocation.absolute(path);
-        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| absolute.starts_with(it))
-            && !absolute.starts_with("/dev/shm");
-        if is_device || on_disk == Err(ReadError::Directory) {
+        if manifest::is_device(&absolute) || on_disk == Err(ReadError::Directory) {
             return on_disk;
         }
         let digest = on_disk.as_deref().ok().map(Content::digest_of);
         self.read.borrow_mut().insert(absolute.clone(), digest);
         match self.by_real_path.get(&real_path(&absolute)) {
-            // The mode stays, so a file that is refused for it is refused again.
+            // Installing keeps the mode, so a file that is refused because of its mode is refused again.
             _ if matches!(on_disk, Err(ReadError::Other(_) | ReadError::NotRegular)) => on_disk,
             Some(Some(content)) => {
                 let names = [path.to_owned(), absolute].map(|it| (it, (*content).clone()));
