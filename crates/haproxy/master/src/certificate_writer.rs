@@ -33,7 +33,6 @@ use sys::signals::{Signal, Signals};
 
 use super::journal::ProxyJournal;
 use super::messages::{MAX_BYTES, send};
-use super::loading;
 use crate::options::Options;
 
 /// The hidden argument after `role` that starts a certificate writer.

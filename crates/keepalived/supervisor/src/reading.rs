@@ -306,7 +306,7 @@ fn read_opened(opened: &Opened<'_>, options: &Options) -> Read {
     read
 }
 
-fn once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Read {
+fn load_once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
     // A directory with one file per instance is empty on purpose once its last instance is removed.
