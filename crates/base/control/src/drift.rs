@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The file in [`crate::proxy::DIRECTORY`] that `standfast apply` and `rollback` lock while they change a node.
+/// The file in [`crate::sockets::DIRECTORY`] that `standfast apply` and `rollback` lock while they change a node.
 pub const APPLY_LOCK: &str = "apply.lock";
 
 /// The first 64 bits of a hash; in JSON, 16 hexadecimal digits.

@@ -41,8 +41,6 @@ use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report, Source, Summ
 use crate::requests::{Batch, Choice};
 use crate::{Timestamp, termination};
 
-pub use crate::sockets::DIRECTORY;
-
 /// How long a stopping proxy waits for the watchers that depend on it.
 pub const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 

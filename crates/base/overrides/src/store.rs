@@ -93,7 +93,7 @@ impl Store {
         let directory = journal::directory();
         Ok(read(&directory.join(PROXY_STORE))?.unwrap_or_else(|| Self {
             path: journal::path(&directory, OVERRIDES, "").with_extension("json"),
-            socket: Path::new(control::proxy::DIRECTORY).join("api.sock"),
+            socket: Path::new(control::sockets::DIRECTORY).join("api.sock"),
         }))
     }
 

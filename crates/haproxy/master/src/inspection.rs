@@ -5,26 +5,24 @@
 //! with a memfd. The socket is for the master's user alone, because the files include private keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use control::format::Format;
-use control::proxy::DIRECTORY;
+use control::sockets::{self, DIRECTORY, Listener, Service};
 use haproxy_cfg::{Config, Environment, Verdict};
 use serde::{Deserialize, Serialize};
-use sorting::Arrange as _;
 
 use super::messages::MAX_BYTES;
 use super::record::Record;
 use super::{loading, worker_handle};
 use crate::options::{Action, Options, parse};
 
-const PREFIX: &str = "master-";
 /// How long the master waits for the request of a client that has connected.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a reload may take. The master does not respond while it reads the files.
@@ -53,58 +51,19 @@ pub(super) struct MasterState {
 /// The content of the memfd: the command line, the working directory, the environment and the record.
 type Files<R> = (Vec<String>, PathBuf, BTreeMap<String, String>, R);
 
-/// The listening socket. Dropping it removes its file.
-#[derive(Debug)]
-pub(super) struct InspectionSocket {
-    listener: UnixListener,
-    path: PathBuf,
+/// Creates the socket, for the master's user alone.
+pub(super) fn listen() -> io::Result<Listener> {
+    Listener::published(Service::Master, 0o600)
 }
 
-impl InspectionSocket {
-    /// Creates the socket, and removes those of masters that were killed.
-    pub(super) fn listen() -> io::Result<Self> {
-        let name = format!("{PREFIX}{}", std::process::id());
-        let [hidden, path] = [format!(".{name}"), name].map(|it| Path::new(DIRECTORY).join(it));
-        for stale in sockets()?.into_iter().filter(|it| *it != path && is_stale(it)) {
-            let _ = fs::remove_file(stale);
-        }
-        let _ = fs::remove_file(&hidden);
-        let mut socket = Self { listener: UnixListener::bind(&hidden)?, path: hidden };
-        fs::set_permissions(&socket.path, Permissions::from_mode(0o600))?;
-        socket.listener.set_nonblocking(true)?;
-        // The umask may have let other users connect until now.
-        while socket.listener.accept().is_ok() {}
-        fs::rename(&socket.path, &path)?;
-        socket.path = path;
-        Ok(socket)
-    }
-
-    /// Whether its file is still there.
-    pub(super) fn exists(&self) -> bool {
-        self.path.exists()
-    }
-
-    /// The next client that waits, with its request.
-    pub(super) fn accept(&self) -> Option<(UnixStream, Request)> {
-        let (mut client, _) = self.listener.accept().ok()?;
-        client.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
-        let mut byte = [0];
-        client.read_exact(&mut byte).ok()?;
-        let mut requests = [Request::State, Request::Files, Request::Reload].into_iter();
-        Some((client, requests.find(|it| *it as u8 == byte[0])?))
-    }
-}
-
-impl AsFd for InspectionSocket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.listener.as_fd()
-    }
-}
-
-impl Drop for InspectionSocket {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
-    }
+/// The next waiting client, with its request.
+pub(super) fn accept(listener: &Listener) -> Option<(UnixStream, Request)> {
+    let (mut client, _) = listener.socket.accept().ok()?;
+    client.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
+    let mut byte = [0];
+    client.read_exact(&mut byte).ok()?;
+    let mut requests = [Request::State, Request::Files, Request::Reload].into_iter();
+    Some((client, requests.find(|it| *it as u8 == byte[0])?))
 }
 
 /// Sends the response. `files`: the directory in which the master was started, and the active configuration.
@@ -123,21 +82,6 @@ pub(super) fn respond(
         postcard::to_io(&files, out).map(drop).map_err(io::Error::other)
     })?;
     sys::channel::send_descriptors(client, &state, &[file.as_fd()])
-}
-
-fn sockets() -> io::Result<Vec<PathBuf>> {
-    let mut all: Vec<_> = match fs::read_dir(DIRECTORY) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        entries => {
-            entries?.flatten().map(|it| it.path()).filter(|it| pid_of(it).is_some()).collect()
-        }
-    };
-    all.arrange();
-    Ok(all)
-}
-
-fn pid_of(socket: &Path) -> Option<u32> {
-    socket.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()
 }
 
 fn is_stale(socket: &Path) -> bool {
@@ -220,7 +164,9 @@ impl RunningMaster {
     /// One does not respond, or does not run as this user.
     pub fn all() -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
-        for socket in sockets()?.into_iter().filter(|it| !is_stale(it)) {
+        for socket in
+            Service::Master.find(Path::new(DIRECTORY))?.into_iter().filter(|it| !is_stale(it))
+        {
             // Root must not write to paths that a less privileged process names.
             if socket.symlink_metadata()?.uid() != sys::users::own_ids().0 {
                 return Err(io::Error::other("its master process does not run as root"));
@@ -233,7 +179,7 @@ impl RunningMaster {
     /// Whether the process that serves has a master, and if so, whether that has a socket.
     pub fn is_reachable(worker: u32) -> Option<bool> {
         let master = worker_handle::master_of(worker)?;
-        let socket = Path::new(DIRECTORY).join(format!("{PREFIX}{master}"));
+        let socket = Path::new(DIRECTORY).join(Service::Master.name(master));
         Some(socket.exists() && !is_stale(&socket))
     }
 
@@ -276,7 +222,7 @@ fn await_loaded(socket: &Path) -> io::Result<MasterState> {
         match request(socket, Request::State) {
             Ok((state, _)) if state.is_stopping || !state.is_loading => return Ok(state),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(error),
-            Err(_) if !pid_of(socket).is_some_and(sys::process::exists) => {
+            Err(_) if !Service::Master.pid_of(socket).is_some_and(sys::process::exists) => {
                 return Err(io::Error::other("it has exited"));
             }
             _ if Instant::now() >= deadline => {
@@ -289,9 +235,7 @@ fn await_loaded(socket: &Path) -> io::Result<MasterState> {
 }
 
 fn request(socket: &Path, request: Request) -> io::Result<(MasterState, Option<fs::File>)> {
-    let mut stream = UnixStream::from(sys::channel::connect(socket)?);
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(RELOAD_TIMEOUT))?;
+    let mut stream = sockets::connect(socket, RELOAD_TIMEOUT)?;
     stream.write_all(&[request as u8])?;
     let mut state = vec![0; 4096];
     let (length, mut descriptors) = sys::channel::read_descriptors(&stream, &mut state)?;

@@ -31,7 +31,7 @@ pub(super) use upgrade::Predecessor;
 use self::life_cycle::{CurrentWorker, Phase, RunState, StopCause};
 use super::certificate_writer::{WorkerRequest, WritablePaths};
 use super::confinement::Confinement;
-use super::inspection::{self, InspectionSocket, MasterState, Request};
+use super::inspection::{self, MasterState, Request};
 use super::journal::ProxyJournal;
 use super::master_cli::{self, SharedCliState};
 use super::memory_trial::Trial;
@@ -188,7 +188,7 @@ struct Master {
     /// A tracking socket existed at startup, so trackers may depend on it. An ordinary user's proxy has none.
     is_trackable: bool,
     /// The socket for `standfast apply`.
-    inspection: Option<InspectionSocket>,
+    inspection: Option<control::sockets::Listener>,
     /// The server states that the worker last reported. The next worker resumes with them.
     states: Option<OwnedFd>,
     journal: ProxyJournal,
@@ -445,12 +445,12 @@ impl Master {
 
     /// Creates the socket for `standfast apply`, again if its file was deleted.
     fn restore_inspection_socket(&mut self) {
-        if !self.is_trackable || self.inspection.as_ref().is_some_and(InspectionSocket::exists) {
+        if !self.is_trackable || self.inspection.as_ref().is_some_and(|it| it.path().exists()) {
             return;
         }
         self.inspection = None;
-        let registered = InspectionSocket::listen().and_then(|socket| {
-            self.events.register(&socket, INSPECTION, Interest::Readable).map(|()| socket)
+        let registered = inspection::listen().and_then(|socket| {
+            self.events.register(&socket.socket, INSPECTION, Interest::Readable).map(|()| socket)
         });
         self.inspection = registered
             .inspect_err(|error| log::debug!("cannot create the socket for apply: {error}"))
@@ -459,8 +459,7 @@ impl Master {
 
     /// Responds to a request of `standfast apply`.
     fn handle_inspection(&mut self) {
-        let Some((client, request)) = self.inspection.as_ref().and_then(InspectionSocket::accept)
-        else {
+        let Some((client, request)) = self.inspection.as_ref().and_then(inspection::accept) else {
             return;
         };
         if request == Request::Reload {

@@ -403,7 +403,7 @@ impl Node {
 
 /// Takes the node's lock, which ends with this process, and writes the operator into it.
 fn lock(by: &str) -> Result<File, String> {
-    let directory = Path::new(control::proxy::DIRECTORY);
+    let directory = Path::new(control::sockets::DIRECTORY);
     let path = directory.join(control::drift::APPLY_LOCK);
     let failed = |error: io::Error| format!("cannot lock {}: {error}", path.display());
     sys::fsafe::make_public_directory(directory).map_err(failed)?;

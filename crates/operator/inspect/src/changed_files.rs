@@ -65,7 +65,7 @@ pub fn of_proxies() -> ChangedFiles {
 
 /// Whether an apply holds the lock. An apply that starts during this test retries.
 fn is_applying() -> bool {
-    let file = File::open(Path::new(control::proxy::DIRECTORY).join(APPLY_LOCK));
+    let file = File::open(Path::new(control::sockets::DIRECTORY).join(APPLY_LOCK));
     file.is_ok_and(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use control::proxy::DIRECTORY;
+use control::sockets::DIRECTORY;
 
 use super::{Settings, WebhookConfig, digest};
 

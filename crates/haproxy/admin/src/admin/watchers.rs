@@ -181,7 +181,7 @@ async fn accept_on_latest(
 }
 
 async fn accept(socket: StdListener, proxy: Arc<dyn Running>) -> Infallible {
-    let endpoint = Endpoint::Unix(control::proxy::DIRECTORY.into());
+    let endpoint = Endpoint::Unix(control::sockets::DIRECTORY.into());
     let listener =
         retry_until_listening(&endpoint, move || UnixListener::from_std(socket.try_clone()?)).await;
     loop {

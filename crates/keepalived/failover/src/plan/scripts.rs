@@ -104,7 +104,7 @@ pub(crate) fn worker_config(
     out.proxies = ProxyTrackerConfig {
         parts: parts.into_iter().collect(),
         grace: model.global.vrrp.proxy_grace,
-        directory: control::proxy::DIRECTORY.into(),
+        directory: control::sockets::DIRECTORY.into(),
     };
     let counted = |it: &&TrackProcess| all().any(|t| t.processes.iter().any(|p| p.name == it.name));
     let processes = model.track_processes.iter().filter(counted);
