@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::balancing::Balancing;
 use crate::drain::HandoverPreview;
 use crate::drain::exchange::{Acceptance, Message, Relay};
-use crate::journal::{Excerpt, Wanted};
+use crate::journal::{Excerpt, ExcerptQuery};
 use crate::overrides::{ServerState, Target};
 use crate::supervisor::Dump;
 use crate::{Record, Snapshot};
@@ -85,7 +85,7 @@ pub enum RouterRequest {
 impl RouterRequest {
     /// Describes the command for the journal; `None`: this request is not a command. The text is written before the
     /// command runs, so it must not state a result.
-    pub fn order(&self) -> Option<String> {
+    pub fn describe_command(&self) -> Option<String> {
         Some(match self {
             Self::Handover { instance, .. } => format!("handover of {instance}"),
             Self::PreviewHandover { .. } | Self::Relay { .. } => return None,
@@ -111,7 +111,7 @@ impl RouterRequest {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Attributed<'a, T> {
     #[serde(flatten)]
-    pub order: &'a T,
+    pub command: &'a T,
     /// The user who sent the command, for display.
     pub by: &'a str,
 }
@@ -123,7 +123,7 @@ impl<T> Attributed<'_, T> {
 
 impl<T: ApiRequest> ApiRequest for Attributed<'_, T> {
     fn timeout(&self) -> Duration {
-        self.order.timeout()
+        self.command.timeout()
     }
 }
 
@@ -140,7 +140,7 @@ impl ApiRequest for RouterRequest {
 #[serde(rename_all = "kebab-case", tag = "request")]
 pub enum JournalRequest {
     /// Events from the journals of all roles and proxies ([`Reply::Excerpt`]).
-    Excerpt(Wanted),
+    Excerpt(ExcerptQuery),
 }
 
 impl ApiRequest for JournalRequest {}
@@ -151,9 +151,9 @@ impl ApiRequest for JournalRequest {}
 pub enum ServerRequest {
     /// The state of the selected virtual servers ([`Reply::Balancing`]).
     Servers {
-        /// A name as accepted by [`VirtualServer::answers_to`]; `None`: all.
+        /// A name as accepted by [`VirtualServer::matches_name`]; `None`: all.
         ///
-        /// [`VirtualServer::answers_to`]: crate::balancing::VirtualServer::answers_to
+        /// [`VirtualServer::matches_name`]: crate::balancing::VirtualServer::answers_to
         #[serde(default)]
         virtual_server: Option<String>,
     },

@@ -2,8 +2,8 @@
 //! operators' overrides.
 //!
 //! Names are Keepalived's: a virtual server is `[198.51.100.1]:tcp:80`, `FWM 3` or
-//! `[GROUP]:tcp:80`, a real server `[10.0.0.2]:tcp:80`. [`VirtualServer::answers_to`] and
-//! [`RealServer::answers_to`] accept other notations.
+//! `[GROUP]:tcp:80`, a real server `[10.0.0.2]:tcp:80`. [`VirtualServer::matches_name`] and
+//! [`RealServer::matches_name`] accept other notations.
 
 use std::net::SocketAddr;
 
@@ -72,7 +72,7 @@ pub enum Health {
 
 impl Health {
     /// The name in logs and FIFO lines.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "UNKNOWN",
             Self::Up => "UP",
@@ -83,7 +83,7 @@ impl Health {
 
 impl std::fmt::Display for Health {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.word())
+        f.pad(self.as_str())
     }
 }
 
@@ -397,12 +397,12 @@ impl Balancing {
     ///
     /// # Errors
     /// No server matches. The message lists the existing names, similar ones first.
-    pub fn virtual_servers_called(&self, text: &str) -> Result<Vec<&VirtualServer>, String> {
+    pub fn select_virtual_servers(&self, text: &str) -> Result<Vec<&VirtualServer>, String> {
         names::select(
             "virtual server",
             text,
             &self.virtual_servers,
-            VirtualServer::answers_to,
+            VirtualServer::matches_name,
             |v| &v.name,
         )
     }
@@ -419,32 +419,32 @@ impl VirtualServer {
     ///
     /// # Errors
     /// No server matches. The message lists the existing names, similar ones first.
-    pub fn real_servers_called(&self, text: &str) -> Result<Vec<&RealServer>, String> {
-        names::select("real server", text, &self.real_servers, RealServer::answers_to, |r| &r.name)
+    pub fn select_real_servers(&self, text: &str) -> Result<Vec<&RealServer>, String> {
+        names::select("real server", text, &self.real_servers, RealServer::matches_name, |r| &r.name)
     }
 
     /// Whether `text` selects this one: its name, `198.51.100.1:80`, `tcp:198.51.100.1:80`,
     /// `[2001:db8::1]:80`, `198.51.100.1` (any port), `fwmark 3`, `FWM 3`, a group's name, or one
     /// of a group's addresses.
-    pub fn answers_to(&self, text: &str) -> bool {
-        let wanted = ServerPattern::of(text);
+    pub fn matches_name(&self, text: &str) -> bool {
+        let wanted = ServerPattern::parse(text);
         let settings = &self.settings;
         self.name == text.trim()
             || settings.group.as_deref() == Some(text.trim())
             || (wanted.mark.is_some() && settings.mark == wanted.mark)
-            || settings.address.is_some_and(|address| wanted.means(address, &self.protocol))
-            || self.services.iter().any(|service| service.answers_to(&wanted, &self.protocol))
+            || settings.address.is_some_and(|address| wanted.matches_address(address, &self.protocol))
+            || self.services.iter().any(|service| service.matches_pattern(&wanted, &self.protocol))
     }
 }
 
 impl Service {
-    fn answers_to(&self, wanted: &ServerPattern, protocol: &str) -> bool {
+    fn matches_pattern(&self, wanted: &ServerPattern, protocol: &str) -> bool {
         match self.text.split_once(' ') {
             Some(("FWM", mark)) => {
                 mark.trim_end_matches(" IPv6").parse().is_ok_and(|mark| wanted.mark == Some(mark))
             }
             Some((_, address)) => {
-                address.parse().is_ok_and(|address| wanted.means(address, protocol))
+                address.parse().is_ok_and(|address| wanted.matches_address(address, protocol))
             }
             None => false,
         }
@@ -478,16 +478,16 @@ impl RealServer {
     /// Whether `text` selects this server: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS name, with or
     /// without the port. The port may be one of [`Self::written_ports`]. The protocol must match unless the server has
     /// none, as under a firewall mark.
-    pub fn answers_to(&self, text: &str) -> bool {
+    pub fn matches_name(&self, text: &str) -> bool {
         let text = text.trim();
         let found_by = self.found_by.as_deref();
         self.name == text
             || found_by == Some(text)
             || found_by.and_then(|name| name.rsplit_once(':')).is_some_and(|(host, _)| host == text)
             || self.address.is_some_and(|address| {
-                let wanted = ServerPattern::of(text);
+                let wanted = ServerPattern::parse(text);
                 let protocol = names::protocol_in(&self.name);
-                let matches = |port: &u16| wanted.means((address.ip(), *port).into(), protocol);
+                let matches = |port: &u16| wanted.matches_address((address.ip(), *port).into(), protocol);
                 matches(&address.port()) || self.written_ports.iter().any(matches)
             })
     }

@@ -40,13 +40,13 @@ pub enum Found<'a> {
         /// Virtual servers of that name.
         virtual_servers: Vec<&'a VirtualServer>,
         /// Real servers of that name.
-        real_servers: Vec<RealOf<'a>>,
+        real_servers: Vec<RealServerEntry<'a>>,
     },
 }
 
 /// A real server and its virtual server.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct RealOf<'a> {
+pub struct RealServerEntry<'a> {
     /// The name of the virtual server.
     pub virtual_server: &'a str,
     #[serde(flatten)]
@@ -101,11 +101,11 @@ impl Status {
             return Ok(Found::Group(found));
         }
         let all = || self.balancing.iter().flat_map(|all| &all.virtual_servers);
-        let virtual_servers: Vec<_> = all().filter(|v| v.answers_to(name)).collect();
+        let virtual_servers: Vec<_> = all().filter(|v| v.matches_name(name)).collect();
         let real_servers: Vec<_> = all()
             .flat_map(|v| v.real_servers.iter().map(move |r| (v, r)))
-            .filter(|(_, r)| r.answers_to(name))
-            .map(|(v, r)| RealOf { virtual_server: &v.name, real_server: r })
+            .filter(|(_, r)| r.matches_name(name))
+            .map(|(v, r)| RealServerEntry { virtual_server: &v.name, real_server: r })
             .collect();
         if !virtual_servers.is_empty() || !real_servers.is_empty() {
             return Ok(Found::Servers { virtual_servers, real_servers });
@@ -207,7 +207,7 @@ pub struct Daemon {
 impl Daemon {
     /// A warning if no role has addresses or servers, as after a start with an empty file.
     #[must_use]
-    pub fn idleness(&self) -> Option<String> {
+    pub fn idle_warning(&self) -> Option<String> {
         let serves = |role: &Role| matches!(&*role.name, "failover" | "balancer");
         // A running daemon has at least the console role.
         let is_idle = !self.roles.is_empty() && !self.roles.iter().any(serves);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use findings::Language;
-use findings::render::shown;
+use findings::render::mask_lines;
 use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::udiff::UnifiedHunkHeader;
 use similar::{Change, ChangeTag, DiffOp, group_diff_ops};
@@ -32,7 +32,7 @@ impl Difference {
         let (old, new) = (lines(before), lines(after));
         let operations = compare(&old, &new, Some(Instant::now() + COMPARING));
         let mut lines =
-            unified(&old, &new, operations.clone(), 2, |line| shown::<L>(line).to_string());
+            unified(&old, &new, operations.clone(), 2, |line| mask_lines::<L>(line).to_string());
         let mut text: String = lines.by_ref().take(MOST_LINES).collect();
         if lines.next().is_some() {
             text.push_str("… and more\n");

@@ -51,7 +51,7 @@ pub struct Entry {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub public: bool,
     #[serde(flatten)]
-    pub what: What,
+    pub what: EntryContent,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -61,7 +61,7 @@ fn is_zero(number: &u64) -> bool {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum What {
+pub enum EntryContent {
     /// An event, with its cause.
     Event(Record),
     /// An input of the virtual routers, for `standfast replay`.
@@ -80,7 +80,7 @@ impl Entry {
 
     /// Removes the free text of an entry that an earlier version wrote, before it is published.
     pub fn withhold(&mut self) {
-        if let What::Event(record) = &mut self.what
+        if let EntryContent::Event(record) = &mut self.what
             && !std::mem::replace(&mut self.public, true)
         {
             record.withhold();
@@ -89,15 +89,15 @@ impl Entry {
 
     pub fn event(&self) -> Option<&Record> {
         match &self.what {
-            What::Event(record) => Some(record),
-            What::Input(_) => None,
+            EntryContent::Event(record) => Some(record),
+            EntryContent::Input(_) => None,
         }
     }
 
     pub fn into_event(self) -> Option<Record> {
         match self.what {
-            What::Event(record) => Some(record),
-            What::Input(_) => None,
+            EntryContent::Event(record) => Some(record),
+            EntryContent::Input(_) => None,
         }
     }
 }
@@ -129,18 +129,18 @@ impl Record {
 }
 
 /// Maximum number of events per role in a response.
-pub const SHARE: usize = 2000;
+pub const MAX_EVENTS_PER_ROLE: usize = 2000;
 
 /// Selects the events of an [`Excerpt`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct ExcerptQuery {
     /// Only events from this time on.
     #[serde(default)]
     pub since: Option<Timestamp>,
     /// Only events until this time.
     #[serde(default)]
     pub until: Option<Timestamp>,
-    /// Maximum number of events of each role, up to [`SHARE`]; the latest are kept.
+    /// Maximum number of events of each role, up to [`MAX_EVENTS_PER_ROLE`]; the latest are kept.
     #[serde(default)]
     pub most: Option<usize>,
 }
@@ -160,7 +160,7 @@ pub struct Excerpt {
 
 /// Gives the events of proxies and overrides the node name that this machine's roles use: `router_id` is in a file that
 /// neither a proxy nor the command line reads.
-pub fn name_proxies(entries: &mut [Entry]) {
+pub fn unify_node_name(entries: &mut [Entry]) {
     let is_role = |entry: &Entry| entry.role != PROXY && entry.role != OVERRIDES;
     let named = entries.iter().rev().find(|it| is_role(it));
     let named = named.or_else(|| entries.iter().rev().find(|it| it.role == OVERRIDES));
@@ -172,7 +172,7 @@ pub fn name_proxies(entries: &mut [Entry]) {
 
 /// Appends `mark` to the node names in another machine's entries that also occur in `known`: nodes often share the
 /// `router_id` of a copied file.
-pub fn name_apart(known: &[Entry], other: &mut [Entry], mark: &str) {
+pub fn disambiguate_nodes(known: &[Entry], other: &mut [Entry], mark: &str) {
     let names: BTreeSet<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
     for entry in other.iter_mut().filter(|entry| names.contains(entry.node.as_str())) {
         entry.node = format!("{} ({mark})", entry.node);

@@ -22,7 +22,7 @@ fn upper_bound(class: usize) -> u64 {
 }
 
 /// The given percentile in milliseconds, overestimated by at most a fifth. `None`: there are too few samples.
-pub fn within(counts: &[u64], percent: u64) -> Option<u64> {
+pub fn percentile(counts: &[u64], percent: u64) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     if all * (100 - percent) < 100 {
         return None;
@@ -56,9 +56,9 @@ mod tests {
     fn percentile_needs_enough_samples() {
         let mut counts = vec![0; CLASSES];
         counts[class(5)] = 18;
-        assert_eq!((within(&counts, 50), within(&counts, 95)), (Some(5), None));
+        assert_eq!((percentile(&counts, 50), percentile(&counts, 95)), (Some(5), None));
         counts[class(1000)] = 2;
-        assert_eq!((within(&counts, 50), within(&counts, 95)), (Some(5), Some(1023)));
-        assert_eq!(within(&[], 50), None);
+        assert_eq!((percentile(&counts, 50), percentile(&counts, 95)), (Some(5), Some(1023)));
+        assert_eq!(percentile(&[], 50), None);
     }
 }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The supervisor's responses arrive on the same channel as its commands, so the role's event loop passes them to
-//! [`Link::answered`]. The supervisor's table of roles defines which requests each role may send.
+//! [`Link::handle_response`]. The supervisor's table of roles defines which requests each role may send.
 
 mod events;
 
@@ -43,16 +43,16 @@ const MAX_RESPONSE: u64 = 256 << 20;
 pub enum Error {
     /// The supervisor did not respond in time, or has exited.
     #[error("the daemon does not respond")]
-    Silent,
+    SupervisorTimeout,
     /// The supervisor's response is empty.
     #[error("the daemon returned no result")]
-    Nothing,
+    NoResult,
     /// The connection to a role has ended.
     #[error("lost the connection to the role: {0}")]
-    Gone(io::Error),
+    ConnectionLost(io::Error),
     /// A role did not respond in time.
     #[error("the role did not respond in time")]
-    Late,
+    RoleTimeout,
     /// A system call or an internal operation failed unexpectedly.
     #[error("internal error: {0}")]
     Internal(#[from] io::Error),
@@ -72,7 +72,7 @@ impl Link {
     }
 
     /// Passes the supervisor's response to the request that waits for it.
-    pub fn answered(&self, id: u64, fd: Option<OwnedFd>) {
+    pub fn handle_response(&self, id: u64, fd: Option<OwnedFd>) {
         if let Some(sender) = self.waiting.borrow_mut().remove(&id) {
             // The caller may have timed out.
             let _ = sender.send(fd);
@@ -94,7 +94,7 @@ impl Link {
         self.waiting.borrow_mut().remove(&id);
         match result {
             Ok(Ok(fd)) => Ok(fd),
-            _ => Err(Error::Silent),
+            _ => Err(Error::SupervisorTimeout),
         }
     }
 
@@ -105,18 +105,18 @@ impl Link {
             SupervisorRequest::Upgrade => UPGRADE_TIMEOUT,
             _ => SUPERVISOR_TIMEOUT,
         };
-        let file = self.exchange(request, limit).await?.ok_or(Error::Nothing)?;
+        let file = self.exchange(request, limit).await?.ok_or(Error::NoResult)?;
         let bytes = sys::memfd::read_all(&File::from(file), MAX_RESPONSE)?;
         Ok(serde_json::from_slice(&bytes).map_err(io::Error::from)?)
     }
 
     /// A connection to a role, if it runs.
     pub async fn connect(&self, role: &str) -> Result<Option<Connection>, Error> {
-        self.connect_by(SupervisorRequest::Role { name: role.to_owned() }).await
+        self.connect_with(SupervisorRequest::Role { name: role.to_owned() }).await
     }
 
     /// The connection that the supervisor returns for a request, if any.
-    pub async fn connect_by(
+    pub async fn connect_with(
         &self,
         request: SupervisorRequest,
     ) -> Result<Option<Connection>, Error> {
@@ -124,7 +124,7 @@ impl Link {
         Ok(stream.map(|stream| Connection(BufReader::new(stream))))
     }
 
-    /// Like [`Self::connect_by`], for a connection with another protocol.
+    /// Like [`Self::connect_with`], for a connection with another protocol.
     pub async fn stream(&self, request: SupervisorRequest) -> Result<Option<UnixStream>, Error> {
         let Some(socket) = self.exchange(request, SUPERVISOR_TIMEOUT).await? else {
             return Ok(None);
@@ -141,7 +141,7 @@ impl Link {
         request: &impl ApiRequest,
     ) -> Result<Option<Reply>, Error> {
         match self.connect(role).await? {
-            Some(mut connection) => connection.ask(request).await.map(Some),
+            Some(mut connection) => connection.request(request).await.map(Some),
             None => Ok(None),
         }
     }
@@ -152,16 +152,16 @@ pub struct Connection(BufReader<UnixStream>);
 
 impl Connection {
     /// Sends a request and waits for the reply.
-    pub async fn ask(&mut self, request: &impl ApiRequest) -> Result<Reply, Error> {
+    pub async fn request(&mut self, request: &impl ApiRequest) -> Result<Reply, Error> {
         let reply = async {
-            self.say(request).await?;
+            self.send(request).await?;
             self.reply().await
         };
-        timeout(request.timeout(), reply).await.map_err(|_| Error::Late)?.map_err(Error::Gone)
+        timeout(request.timeout(), reply).await.map_err(|_| Error::RoleTimeout)?.map_err(Error::ConnectionLost)
     }
 
     /// Sends a request without waiting for the reply.
-    pub async fn say(&mut self, request: &impl ApiRequest) -> io::Result<()> {
+    pub async fn send(&mut self, request: &impl ApiRequest) -> io::Result<()> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         self.0.write_all(&line).await
@@ -169,11 +169,11 @@ impl Connection {
 
     /// Reads the next reply, without a timeout. Not cancel-safe: a partly read reply is lost.
     pub async fn reply(&mut self) -> io::Result<Reply> {
-        self.reply_by(Reply::parse).await
+        self.reply_with(Reply::parse).await
     }
 
     /// Like [`Self::reply`], for a process with another reply type.
-    pub async fn reply_by<T>(
+    pub async fn reply_with<T>(
         &mut self,
         parse: fn(&[u8]) -> serde_json::Result<T>,
     ) -> io::Result<T> {

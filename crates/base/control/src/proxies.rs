@@ -14,11 +14,11 @@ use crate::proxy::{
     ServedCertificate,
 };
 use crate::recent::Query;
-use crate::requests::{Batch, Choice};
+use crate::requests::{Batch, RequestFilter};
 use crate::sockets::{self, DIRECTORY, Service};
 
 /// The message for a proxy that hangs.
-pub const SILENT: &str = "the proxy is running but does not respond: run standfast doctor";
+pub const NOT_RESPONDING: &str = "the proxy is running but does not respond: run standfast doctor";
 
 /// Time for a proxy to respond.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -141,7 +141,7 @@ fn ask_one(pid: u32, request: &ProxyRequest) -> Option<ProxyReply> {
 }
 
 /// Like [`running`], with the time that a busy proxy with thousands of backends may need. Leaves out those that hang.
-pub fn running_slowly() -> Vec<ProxyStatus> {
+pub fn running_with_long_timeout() -> Vec<ProxyStatus> {
     let responses = ask_each(&ProxyRequest::Status, COMPARISON_TIMEOUT).unwrap_or_default();
     let status = |(_, response)| match response {
         Ok((_, ProxyReply::Status(status))) => Some(status),
@@ -206,7 +206,7 @@ pub fn recent(query: &Query) -> io::Result<Vec<Option<ProxyReply>>> {
 
 /// Calls `take` with the requests of all proxies, until it fails or no proxy is left.
 pub fn follow<E: From<io::Error>>(
-    filter: &Choice,
+    filter: &RequestFilter,
     mut take: impl FnMut(Batch) -> Result<(), E>,
     refusal: fn(String) -> E,
 ) -> Result<(), E> {
@@ -217,7 +217,7 @@ pub fn follow<E: From<io::Error>>(
         let mut refused = None;
         for response in ask_including_hung(&request)? {
             let Some((connection, reply)) = response else {
-                refused = Some(SILENT.to_owned());
+                refused = Some(NOT_RESPONDING.to_owned());
                 continue;
             };
             match reply {

@@ -38,7 +38,7 @@ use crate::inputs::{ListContent, LoadedConfiguration};
 use crate::overrides::{Effect, Override, ServerState, Target};
 use crate::overview::Weight;
 use crate::recent::{Cause, DEFAULT_WINDOW, Query, Recorded, Report, Source, Summary};
-use crate::requests::{Batch, Choice};
+use crate::requests::{Batch, RequestFilter};
 use crate::{Timestamp, termination};
 
 pub use crate::sockets::DIRECTORY;
@@ -144,7 +144,7 @@ pub enum ProxyRequest {
     /// What has changed since the files were loaded ([`ProxyReply::RuntimeChanges`]).
     RuntimeChanges,
     /// Streams requests as they complete, from now on ([`ProxyReply::Requests`]).
-    Requests { choice: Choice },
+    Requests { choice: RequestFilter },
     /// Recent failed and slow requests ([`ProxyReply::Recent`]).
     Recent { query: Query },
     /// Replaces all overrides. The reply comes once they are in effect on all threads ([`ProxyReply::Overridden`]).
@@ -554,7 +554,7 @@ pub struct Server {
 /// The category of failures, which determines their severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Nature {
+pub enum FailureCategory {
     /// A server has failed, or a certificate was refused.
     #[default]
     Fault,
@@ -572,7 +572,7 @@ pub struct Failures {
     pub ended: String,
     /// The cause of the last failure, if it is known.
     pub reason: String,
-    pub nature: Nature,
+    pub nature: FailureCategory,
     pub count: u64,
     /// The failures in the last one to two minutes.
     pub recent: u64,
@@ -603,11 +603,11 @@ impl Failures {
         let is_many = self.recent >= Self::MANY;
         let is_several = self.recent >= Self::SEVERAL;
         let (is_severe, is_notable) = match self.nature {
-            Nature::Fault => {
+            FailureCategory::Fault => {
                 (is_one_in(2) || is_several && is_one_in(20), is_many && is_one_in(100))
             }
-            Nature::Stray => (false, is_one_in(2) || is_many && is_one_in(20)),
-            Nature::Idle => return None,
+            FailureCategory::Stray => (false, is_one_in(2) || is_many && is_one_in(20)),
+            FailureCategory::Idle => return None,
         };
         // Failures that any client can cause, such as failed handshakes, are never an outage.
         let is_outage = is_severe && !self.ended.is_empty();
@@ -626,7 +626,7 @@ impl Failures {
 
     /// No backend was chosen. The log shows the same termination state as for a refused connection.
     fn is_unrouted(&self) -> bool {
-        self.nature == Nature::Stray && self.ended == "SC"
+        self.nature == FailureCategory::Stray && self.ended == "SC"
     }
 
     /// Describes the failure.
@@ -642,7 +642,7 @@ impl Failures {
     }
 
     /// What to check next; may be empty.
-    pub fn next(&self) -> &'static str {
+    pub fn hint(&self) -> &'static str {
         match termination::explain(&self.ended) {
             Some(_) if self.is_unrouted() => {
                 "check for a missing `use_backend` or `default_backend`"
@@ -651,7 +651,7 @@ impl Failures {
                 "check who issued the server's certificate and whether it was renewed; `ca-file`, `verifyhost` and \
                  `sni` define what the proxy expects"
             }
-            Some(ended) => ended.next,
+            Some(ended) => ended.hint,
             None => "",
         }
     }
@@ -659,7 +659,7 @@ impl Failures {
 
 /// The response of `/v1/explain` about frontends, backends and servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Named {
+pub struct NameMatches {
     /// The proxies that know the name, each reduced to the matching objects. A server is listed in its backend.
     pub proxies: Vec<ProxyStatus>,
     /// Their recent failed and slow requests, on all nodes.
@@ -667,15 +667,15 @@ pub struct Named {
     pub recent: Option<Report>,
 }
 
-impl Named {
+impl NameMatches {
     /// Finds the objects with this name. `None`: no proxy knows it.
-    pub fn among(proxies: &[ProxyStatus], name: &str) -> Option<Self> {
+    pub fn find(proxies: &[ProxyStatus], name: &str) -> Option<Self> {
         let mut proxies = proxies.to_vec();
         proxies.retain_mut(|proxy| {
             proxy.frontends.retain(|it| it.name == name);
             proxy.backends.retain_mut(|backend| {
                 backend.name == name || {
-                    backend.servers.retain(|it| it.answers_to(&backend.name, name));
+                    backend.servers.retain(|it| it.matches_name(&backend.name, name));
                     !backend.servers.is_empty()
                 }
             });
@@ -728,10 +728,10 @@ impl Named {
 
 impl Server {
     /// Whether `name` selects this server of `backend`: `app/web1`, `web1`, or its address with or without the port.
-    pub fn answers_to(&self, backend: &str, name: &str) -> bool {
+    pub fn matches_name(&self, backend: &str, name: &str) -> bool {
         self.name == name
             || name.split_once('/') == Some((backend, &self.name))
-            || self.address.parse().is_ok_and(|at| ServerPattern::of(name).means(at, ""))
+            || self.address.parse().is_ok_and(|at| ServerPattern::parse(name).matches_address(at, ""))
     }
 
     /// When its state last changed, to the second.
@@ -779,15 +779,15 @@ mod tests {
     fn severity_depends_on_the_failure_rate() {
         let (outage, degraded) = (Some(Weight::Outage), Some(Weight::Degraded));
         for (nature, recent, among, weight) in [
-            (Nature::Stray, 3, 203, None),
-            (Nature::Stray, 3, 3, degraded),
-            (Nature::Stray, 30, 300, degraded),
-            (Nature::Stray, 30, 40, degraded),
-            (Nature::Fault, 3, 203, None),
-            (Nature::Fault, 30, 1000, degraded),
-            (Nature::Fault, 3, 30, outage),
-            (Nature::Fault, 1, 1, outage),
-            (Nature::Idle, 30, 30, None),
+            (FailureCategory::Stray, 3, 203, None),
+            (FailureCategory::Stray, 3, 3, degraded),
+            (FailureCategory::Stray, 30, 300, degraded),
+            (FailureCategory::Stray, 30, 40, degraded),
+            (FailureCategory::Fault, 3, 203, None),
+            (FailureCategory::Fault, 30, 1000, degraded),
+            (FailureCategory::Fault, 3, 30, outage),
+            (FailureCategory::Fault, 1, 1, outage),
+            (FailureCategory::Idle, 30, 30, None),
         ] {
             let handshakes = Failures { nature, count: 50, recent, among, ..Failures::default() };
             assert_eq!(handshakes.weight(), weight.and(degraded), "{handshakes:?}");

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 
-use crate::requests::Passed;
+use crate::requests::CompletedRequest;
 use crate::{Timestamp, termination};
 
 /// A request is slow if it waited this many milliseconds for the response headers.
@@ -165,7 +165,7 @@ pub struct Group {
     pub nodes: BTreeMap<String, u64>,
     /// Some of the requests, the latest first.
     #[serde(default)]
-    pub examples: Vec<Passed>,
+    pub examples: Vec<CompletedRequest>,
 }
 
 /// The requests of a group with one path.

@@ -9,7 +9,7 @@ use crate::Timestamp;
 /// Selects the requests that match all given fields. The proxy parses the texts, and reports errors in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Choice {
+pub struct RequestFilter {
     /// The name of the frontend.
     pub frontend: Option<String>,
     /// The name of the backend.
@@ -30,10 +30,10 @@ pub struct Choice {
     pub values: bool,
 }
 
-impl Choice {
+impl RequestFilter {
     /// Whether this filter can reveal secrets of clients. A path prefix that extends into parameters can guess their
     /// values one character at a time. The delimiters before them may be percent-encoded, even twice.
-    pub fn tells_secrets(&self) -> bool {
+    pub fn may_reveal_secrets(&self) -> bool {
         let path = self.path.as_deref().unwrap_or_default().to_ascii_uppercase();
         let delimiters = ["?", "#", ";", "%3F", "%23", "%3B", "%25"];
         self.values
@@ -48,7 +48,7 @@ pub struct Batch {
     /// The process that served them.
     pub pid: u32,
     /// In the order in which they ended.
-    pub requests: Vec<Passed>,
+    pub requests: Vec<CompletedRequest>,
     /// The number of requests that were dropped because the reader was too slow.
     #[serde(default)]
     pub missed: u64,
@@ -56,7 +56,7 @@ pub struct Batch {
 
 /// A request that has ended, or a session in mode tcp.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Passed {
+pub struct CompletedRequest {
     /// When it started.
     pub time: Timestamp,
     /// The client; `None`: on a unix socket.
@@ -80,7 +80,7 @@ pub struct Passed {
     pub status: Option<u16>,
     /// Its termination state, as in HAProxy's log: `----`, in mode tcp `--`.
     pub termination: String,
-    pub spent: Spent,
+    pub spent: PhaseDurations,
     /// Bytes from the client.
     pub bytes_in: u64,
     /// Bytes to the client.
@@ -92,7 +92,7 @@ pub struct Passed {
 
 /// The duration of each phase of a request, in milliseconds. The total is the sum of the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spent {
+pub struct PhaseDurations {
     /// Until the client had sent the request's head; in mode tcp: for handshakes.
     pub client: u64,
     /// In queues, or delayed by a rule.

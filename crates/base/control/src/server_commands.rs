@@ -30,7 +30,7 @@ pub enum Verb {
 
 impl Verb {
     /// The last part of its path, and its word on the command line.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Drain => "drain",
             Self::Disable => "disable",

@@ -145,7 +145,7 @@ pub struct Instance {
     pub duplicates: Vec<Duplicate>,
     /// Firewall rules of this machine that drop its adverts, or those of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub barriers: Vec<Barrier>,
+    pub barriers: Vec<DroppingRule>,
     /// Whether it was handed over, and stays out of the election until it is reclaimed.
     pub handed_over: bool,
     /// Whether it has resigned and waits until a successor takes over.
@@ -263,7 +263,7 @@ pub struct Duplicate {
 
 /// A firewall rule that drops adverts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Barrier {
+pub struct DroppingRule {
     /// What it drops and where, in one sentence.
     pub what: String,
     pub consequence: String,
@@ -327,7 +327,7 @@ pub struct Peer {
 pub struct Announcement {
     /// Its name in the configuration.
     pub name: String,
-    pub state: Reach,
+    pub state: AnnouncementState,
     /// When the state last changed.
     pub since: Timestamp,
     /// The reason for the last change, in one sentence.
@@ -349,20 +349,20 @@ pub struct Announcement {
 
 impl Announcement {
     /// Whether the announcement reaches the routers.
-    pub fn is_heard(&self) -> bool {
-        self.state == Reach::Announced && self.unheard.is_none()
+    pub fn reaches_routers(&self) -> bool {
+        self.state == AnnouncementState::Announced && self.unheard.is_none()
     }
 
     /// The addresses that the routing daemon does not find, although it is announced.
     pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
-        self.addresses.iter().filter(|it| self.state == Reach::Announced && !it.set)
+        self.addresses.iter().filter(|it| self.state == AnnouncementState::Announced && !it.set)
     }
 }
 
 /// Whether routers send clients to this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Reach {
+pub enum AnnouncementState {
     #[default]
     Withdrawn,
     Announced,
@@ -370,9 +370,9 @@ pub enum Reach {
     Draining,
 }
 
-impl Reach {
+impl AnnouncementState {
     /// The name for display: `ANNOUNCED`.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Withdrawn => "WITHDRAWN",
             Self::Announced => "ANNOUNCED",

@@ -43,7 +43,7 @@ pub struct Launch {
     #[serde(default)]
     pub continues: bool,
     /// How the previous process of this role ended, if it crashed.
-    pub death: Option<Death>,
+    pub death: Option<UnplannedExit>,
     /// Only remove our objects from the kernel and exit.
     pub release: bool,
     /// The configuration file, for messages.
@@ -56,7 +56,7 @@ pub struct Launch {
 
 impl Launch {
     /// Whether this process continues the work of another one, after a crash or upgrade.
-    pub fn goes_on(&self) -> bool {
+    pub fn is_continuation(&self) -> bool {
         self.restarts > 0 || self.continues
     }
 }
@@ -85,7 +85,7 @@ impl fmt::Display for Address {
 
 /// The unplanned end of a process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Death {
+pub struct UnplannedExit {
     pub at: Timestamp,
     /// Its exit status or signal, in words.
     pub how: String,

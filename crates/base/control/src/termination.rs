@@ -9,11 +9,11 @@ pub struct Termination {
     /// The side that ended the session.
     pub side: &'static str,
     /// The phase in which it ended.
-    pub when: &'static str,
+    pub phase: &'static str,
     /// The timeout or limit that was reached; may be empty.
     pub limit: &'static str,
     /// What to check next; may be empty.
-    pub next: &'static str,
+    pub hint: &'static str,
     /// What happened to the persistence cookie, if the state includes that.
     pub cookie: Option<String>,
 }
@@ -286,7 +286,7 @@ pub fn explain(text: &str) -> Option<Termination> {
     let pair = PAIRS.iter().find(|(pair, ..)| *pair == &text[..2]);
     let (summary, limit, next) =
         pair.map_or((*cause, "", ""), |(_, what, limit, next)| (*what, *limit, *next));
-    Some(Termination { summary, side, when, limit, next, cookie })
+    Some(Termination { summary, side, phase: when, limit, hint: next, cookie })
 }
 
 #[cfg(test)]

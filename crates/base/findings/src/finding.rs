@@ -109,7 +109,7 @@ impl<L: Language> Finding<L> {
 
     /// Marks it as something that the original program does not report.
     #[must_use]
-    pub fn unnoticed(self) -> Self {
+    pub fn unreported(self) -> Self {
         self.class(L::Class::default())
     }
 
@@ -148,7 +148,7 @@ impl<L: Language> Finding<L> {
 
     /// Suggests a replacement for `span`. Further calls add edits to the same fix.
     ///
-    /// `standfast check --fix` applies it, so mark a fix that needs review with [`Self::unsure`].
+    /// `standfast check --fix` applies it, so mark a fix that needs review with [`Self::needs_review`].
     #[must_use]
     pub fn suggest(mut self, span: Span, replacement: impl Into<String>) -> Self {
         let suggestion = Suggestion { span, replacement: replacement.into() };
@@ -166,12 +166,12 @@ impl<L: Language> Finding<L> {
     #[must_use]
     pub fn suggest_guess(self, span: Span, guess: Guess<'_>) -> Self {
         let finding = self.suggest(span, guess.word).naming(guess.word);
-        if guess.is_certain { finding } else { finding.unsure() }
+        if guess.is_certain { finding } else { finding.needs_review() }
     }
 
     /// Marks the suggestion as a guess: it is shown, but never applied automatically.
     #[must_use]
-    pub fn unsure(mut self) -> Self {
+    pub fn needs_review(mut self) -> Self {
         self.is_guess = true;
         self
     }

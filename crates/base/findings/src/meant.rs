@@ -64,7 +64,7 @@ pub fn closest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 
 /// Replaces letters of other alphabets with the Latin letters that they look like.
 #[must_use]
-pub fn ascii_twin(word: &str) -> String {
+pub fn replace_homoglyphs(word: &str) -> String {
     word.chars()
         .map(|c| match c {
             'а' => 'a',
@@ -123,6 +123,6 @@ mod tests {
 
     #[test]
     fn homoglyphs_are_replaced_with_ascii() {
-        assert_eq!(ascii_twin("\u{440}\u{43e}rt\u{ff3f}1"), "port_1");
+        assert_eq!(replace_homoglyphs("\u{440}\u{43e}rt\u{ff3f}1"), "port_1");
     }
 }

@@ -100,7 +100,7 @@ impl<'l> Words<'l> {
 
     /// The bytes of each word.
     #[must_use]
-    pub fn places(&self) -> &[Range<usize>] {
+    pub fn ranges(&self) -> &[Range<usize>] {
         &self.ranges
     }
 

@@ -70,7 +70,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
         let file = sources.file(suggestion.span.file);
         let (range, line) = lines(sources, suggestion.span.file, [suggestion.span]);
         let at = within(file.text(), suggestion.span, &range);
-        let mut snippet = Snippet::source(shown::<L>(&file.text()[range.clone()]))
+        let mut snippet = Snippet::source(mask_lines::<L>(&file.text()[range.clone()]))
             .line_start(line)
             .path(file.path().to_string_lossy().into_owned())
             .patch(Patch::new(at, suggestion.replacement.clone()));
@@ -92,7 +92,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
 /// Notes that list the group's other locations.
 fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
     if group.is_literal() {
-        let places = repeated::places(group, sources);
+        let places = repeated::locations(group, sources);
         return places.into_iter().map(|place| format!("also in {place}")).collect();
     }
     let first_file = group.first.primary.as_ref().map(|it| sources.outermost(it.span).file);
@@ -159,7 +159,7 @@ fn snippets<'a, L: Language>(
         for step in steps {
             let text = match &step.expander {
                 Expander::Definition(name) => format!("expanded from ${name} here"),
-                Expander::Round(values) => format!("in iteration {values}"),
+                Expander::Iteration(values) => format!("in iteration {values}"),
             };
             labels.entry(step.used_at.file).or_default().push((
                 AnnotationKind::Context,
@@ -173,7 +173,7 @@ fn snippets<'a, L: Language>(
     for (file, labels) in first.into_iter().chain(labels).flat_map(nearby) {
         let (range, line) = lines(sources, file, labels.iter().map(|(_, span, _)| *span));
         let source = sources.file(file);
-        let mut snippet = Snippet::source(shown::<L>(&source.text()[range.clone()]))
+        let mut snippet = Snippet::source(mask_lines::<L>(&source.text()[range.clone()]))
             .line_start(line)
             .path(source.path().to_string_lossy().into_owned());
         for (kind, span, text) in labels {
@@ -252,7 +252,7 @@ fn within(text: &str, span: Span, lines: &Range<usize>) -> Range<usize> {
 /// space, because its zero width breaks the renderer. Quotes, braces, comment signs and spaces stay, because they can
 /// be the cause of a finding.
 #[must_use]
-pub fn shown<L: Language>(text: &str) -> String {
+pub fn mask_lines<L: Language>(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
         let password = L::password(line).unwrap_or_default();
@@ -267,10 +267,10 @@ pub fn shown<L: Language>(text: &str) -> String {
     out
 }
 
-/// Applies [`shown`] to a whole file, and ends each line with a newline.
+/// Applies [`mask_lines`] to a whole file, and ends each line with a newline.
 #[must_use]
-pub fn whole<L: Language>(text: &str) -> String {
-    shown::<L>(text).lines().flat_map(|line| [line, "\n"]).collect()
+pub fn mask_file<L: Language>(text: &str) -> String {
+    mask_lines::<L>(text).lines().flat_map(|line| [line, "\n"]).collect()
 }
 
 /// The password on the line that a finding points at.
@@ -429,7 +429,7 @@ pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record 
             let step = |step: &crate::source::Expansion| {
                 let text = match &step.expander {
                     Expander::Definition(name) => format!("${name}"),
-                    Expander::Round(values) => values.to_string(),
+                    Expander::Iteration(values) => values.to_string(),
                 };
                 SourceRange::new(step.used_at, &text, sources)
             };

@@ -91,7 +91,7 @@ fn shape(message: &str) -> String {
 /// Lists the lines of the other findings, as in `lines 3 to 8, 12 and 15`, with one text for each file. The path is
 /// omitted for the file of `first`.
 #[must_use]
-pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
+pub fn locations<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
     let place = |finding: &Finding<L>| {
         let span = sources.outermost(finding.primary.as_ref()?.span);
         let file = sources.file(span.file).path().display().to_string();

@@ -96,7 +96,7 @@ pub enum Expander {
     /// A definition: `$NAME` or `${NAME}`.
     Definition(Arc<str>),
     /// An iteration of a repetition, as in `i=3` or `2 of 5`.
-    Round(Arc<str>),
+    Iteration(Arc<str>),
 }
 
 /// One step of a trail.

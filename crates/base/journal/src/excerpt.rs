@@ -7,14 +7,14 @@ use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use control::format::{Format, TooNew};
-use control::journal::{Entry, Excerpt, SHARE, Wanted, name_proxies};
+use control::journal::{Entry, Excerpt, MAX_EVENTS_PER_ROLE, ExcerptQuery, unify_node_name};
 
 use crate::paths::rotated_path;
 use crate::reader::{MAX_LINE_LENGTH, read_line};
 
 /// Reads the wanted events from several journals. Unreadable files are skipped.
-pub fn read_excerpt(paths: &[PathBuf], wanted: &Wanted) -> Excerpt {
-    let most = wanted.most.unwrap_or(SHARE).clamp(1, SHARE);
+pub fn read_excerpt(paths: &[PathBuf], wanted: &ExcerptQuery) -> Excerpt {
+    let most = wanted.most.unwrap_or(MAX_EVENTS_PER_ROLE).clamp(1, MAX_EVENTS_PER_ROLE);
     let mut shares: BTreeMap<String, VecDeque<Entry>> = BTreeMap::new();
     let (mut left_out, mut errors) = (0, Vec::new());
     for path in paths {
@@ -37,7 +37,7 @@ pub fn read_excerpt(paths: &[PathBuf], wanted: &Wanted) -> Excerpt {
         }
     }
     let mut entries: Vec<_> = shares.into_values().flatten().collect();
-    name_proxies(&mut entries);
+    unify_node_name(&mut entries);
     Excerpt { entries, left_out, errors }
 }
 
@@ -71,7 +71,7 @@ pub struct Tail {
 
 impl Tail {
     /// Starts at the current end of the file.
-    pub fn of(path: &Path) -> Self {
+    pub fn from_end(path: &Path) -> Self {
         use std::io::Seek as _;
         let mut file = File::open(path).ok();
         if let Some(file) = &mut file {
@@ -81,12 +81,12 @@ impl Tail {
     }
 
     /// Starts at the beginning of a new file.
-    pub fn whole(path: &Path) -> Self {
+    pub fn from_start(path: &Path) -> Self {
         Self { path: path.to_owned(), file: None, partial_line: Vec::new() }
     }
 
     /// The events since the last call.
-    pub fn news(&mut self) -> Vec<Entry> {
+    pub fn read_new(&mut self) -> Vec<Entry> {
         let mut all = self.read();
         if self.was_rotated() {
             // Lines may have been added between the first read and the rotation.
@@ -125,7 +125,7 @@ impl Tail {
 
 #[cfg(test)]
 mod tests {
-    use control::journal::{PROXY, What};
+    use control::journal::{PROXY, EntryContent};
     use control::{Record, Severity, Timestamp};
 
     use super::*;
@@ -153,7 +153,7 @@ mod tests {
             peer: None,
             repeated: 0,
             public: true,
-            what: What::Event(record),
+            what: EntryContent::Event(record),
         };
         serde_json::to_string(&entry).unwrap() + "\n"
     }
@@ -170,12 +170,12 @@ mod tests {
         std::fs::write(rotated_path(&proxy), flaps(2, 6000)).unwrap();
         std::fs::write(&proxy, flaps(6000, 10_002) + "{\"number\":1,\"no").unwrap();
         let paths = [proxy, vrrp, path("none.journal")];
-        let all = read_excerpt(&paths, &Wanted::default());
-        assert_eq!((all.entries.len(), all.left_out), (SHARE + 1, 8000));
+        let all = read_excerpt(&paths, &ExcerptQuery::default());
+        assert_eq!((all.entries.len(), all.left_out), (MAX_EVENTS_PER_ROLE + 1, 8000));
         assert!(all.entries.iter().any(|it| it.role == "failover"));
         assert!(all.entries.iter().all(|it| it.node == "lb1"), "one machine has one name");
         let time = |secs: u64| Some(Timestamp::from_micros(secs * 1_000_000));
-        let wanted = Wanted { since: time(10), until: time(12), most: Some(2) };
+        let wanted = ExcerptQuery { since: time(10), until: time(12), most: Some(2) };
         let some = read_excerpt(&paths, &wanted);
         let numbers: Vec<_> = some.entries.iter().map(|it| it.number).collect();
         assert_eq!((numbers, some.left_out), (vec![11, 12], 1));
@@ -186,11 +186,11 @@ mod tests {
         use std::io::Write as _;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("proxy.journal");
-        let mut tail = Tail::of(&path);
-        assert!(tail.news().is_empty());
+        let mut tail = Tail::from_end(&path);
+        assert!(tail.read_new().is_empty());
         std::fs::write(&path, line(PROXY, "h", 1, "a")).unwrap();
         let numbers = |tail: &mut Tail| -> Vec<u64> {
-            tail.news().iter().map(|entry| entry.number).collect()
+            tail.read_new().iter().map(|entry| entry.number).collect()
         };
         assert_eq!(numbers(&mut tail), [1]);
         let whole = line(PROXY, "h", 2, "a");
@@ -201,6 +201,6 @@ mod tests {
         std::fs::rename(&path, rotated_path(&path)).unwrap();
         std::fs::write(&path, line(PROXY, "h", 3, "a")).unwrap();
         assert_eq!(numbers(&mut tail), [2, 3]);
-        assert_eq!(numbers(&mut Tail::of(&path)), [0; 0]);
+        assert_eq!(numbers(&mut Tail::from_end(&path)), [0; 0]);
     }
 }

@@ -136,7 +136,7 @@ impl FileWriter {
         let path = &self.path;
         make_directory(path)?;
         // Write through to the disk, so that the last events survive a power failure.
-        let mut file = sys::fsafe::append_through(path, 0o600)?;
+        let mut file = sys::fsafe::append_durably(path, 0o600)?;
         check_version(path)?;
         self.size = file.metadata()?.len();
         if self.size > 0 && last_byte(path, self.size)? != b'\n' {

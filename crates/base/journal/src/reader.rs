@@ -99,14 +99,14 @@ pub(crate) fn read_line(from: &mut impl BufRead, line: &mut Vec<u8>) -> io::Resu
 
 #[cfg(test)]
 mod tests {
-    use control::journal::{Wanted, What};
+    use control::journal::{ExcerptQuery, EntryContent};
     use control::{Record, Severity, Timestamp};
     use vrrp::{Now, Recorded, Step};
 
     use super::*;
     use crate::{Tail, all, path, read_excerpt};
 
-    fn entry(number: u64, what: What) -> Entry {
+    fn entry(number: u64, what: EntryContent) -> Entry {
         Entry {
             number,
             node: "lb1".into(),
@@ -134,11 +134,11 @@ mod tests {
             cause: Some("it owns the addresses".into()),
             hint: None,
         };
-        entry(number, What::Event(record))
+        entry(number, EntryContent::Event(record))
     }
 
     fn input() -> Entry {
-        entry(0, What::Input(Box::new(Recorded { time: Now::default(), step: Step::Start })))
+        entry(0, EntryContent::Input(Box::new(Recorded { time: Now::default(), step: Step::Start })))
     }
 
     fn lines(entries: &[Entry]) -> String {
@@ -164,7 +164,7 @@ mod tests {
         let old = |kind: &str, message: &str, cause: &str| {
             let (kind, message, cause) = (kind.into(), message.into(), Some(cause.into()));
             let record = Record { kind, message, cause, ..event(1).into_event().unwrap() };
-            Entry { public: false, ..entry(1, What::Event(record)) }
+            Entry { public: false, ..entry(1, EntryContent::Event(record)) }
         };
         let written = [
             old("tracker-down", "VRRP_Script(a) failed (exited with status 1: -p hunter2)", ""),
@@ -175,8 +175,8 @@ mod tests {
         ];
         std::fs::write(&path, lines(&written)).unwrap();
         assert_eq!(Contents::open(&path).unwrap().entries, written);
-        let excerpt = read_excerpt(std::slice::from_ref(&path), &Wanted::default()).entries;
-        assert_eq!(Tail::whole(&path).news(), excerpt);
+        let excerpt = read_excerpt(std::slice::from_ref(&path), &ExcerptQuery::default()).entries;
+        assert_eq!(Tail::from_start(&path).read_new(), excerpt);
         let texts = excerpt.into_iter().filter_map(Entry::into_event);
         let texts = texts.map(|it| format!("{} / {}", it.message, it.cause.unwrap_or_default()));
         assert_eq!(
@@ -207,10 +207,10 @@ mod tests {
         std::fs::write(&path, known + &later).unwrap();
         assert_eq!(Contents::open(&path).unwrap_err().to_string(), message);
         assert_eq!(check_version(&path).unwrap_err().to_string(), message);
-        let excerpt = read_excerpt(std::slice::from_ref(&path), &Wanted::default());
+        let excerpt = read_excerpt(std::slice::from_ref(&path), &ExcerptQuery::default());
         assert_eq!(excerpt.entries, [event(1), event(2)]);
         assert_eq!(excerpt.errors, [format!("{}: {message}", path.display())]);
-        assert_eq!(Tail::whole(&path).news(), excerpt.entries);
+        assert_eq!(Tail::from_start(&path).read_new(), excerpt.entries);
 
         std::fs::rename(&path, rotated_path(&path)).unwrap();
         std::fs::write(&path, current).unwrap();

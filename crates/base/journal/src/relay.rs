@@ -31,7 +31,7 @@ impl Relay {
         if self.active.is_none() && (config.is_some() || self.progress.exists()) {
             self.active = WriterLock::try_acquire(&self.progress).map(|lock| {
                 let delivery = Delivery::new(self.journal.clone(), self.progress.clone());
-                (delivery, Tail::of(&self.journal), lock)
+                (delivery, Tail::from_end(&self.journal), lock)
             });
         }
         let Some((delivery, tail, _)) = &mut self.active else { return };
@@ -46,7 +46,7 @@ impl Relay {
         if delivery.needs_start() {
             delivery.start(file::last_event(&self.journal).map_or(0, |it| it.number));
         }
-        for entry in tail.news() {
+        for entry in tail.read_new() {
             // The numbering of a deleted journal starts again.
             if entry.number == 1 {
                 delivery.start(0);

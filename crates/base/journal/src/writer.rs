@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use control::format::Format;
-use control::journal::{APPLY, Entry, OVERRIDES, PROXY, STOPPED, What};
+use control::journal::{APPLY, Entry, OVERRIDES, PROXY, STOPPED, EntryContent};
 use control::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
@@ -60,7 +60,7 @@ pub struct Routers {
 pub struct Journal {
     queue: SyncSender<Item>,
     lost: Arc<AtomicU64>,
-    /// The last sequence number that [`Journal::tell`] assigned.
+    /// The last sequence number that [`Journal::add_unnumbered`] assigned.
     last: u64,
     is_new_file: Arc<AtomicBool>,
     ended: Receiver<()>,
@@ -134,7 +134,7 @@ impl Journal {
     }
 
     /// Adds an event and assigns its sequence number. `lost`: the number of events that were lost before it.
-    pub fn tell(&mut self, mut record: Record, lost: u64) {
+    pub fn add_unnumbered(&mut self, mut record: Record, lost: u64) {
         self.last = record.time.micros.max(self.last + 1);
         record.seq = self.last;
         self.lost.fetch_add(lost, Ordering::Relaxed);
@@ -158,7 +158,7 @@ impl Journal {
     }
 
     /// Sets the webhooks that receive events. `config` runs on the journal thread, so it may block.
-    pub fn call_webhooks(
+    pub fn configure_webhooks(
         &self,
         config: impl FnOnce() -> io::Result<Option<WebhookConfig>> + Send + 'static,
     ) {
@@ -171,7 +171,7 @@ impl Journal {
     }
 
     /// Also delivers the events of `standfast apply`, and of `standfast server` with this override store.
-    /// `configuration` is the keepalived.conf that names the webhooks. Call it after [`Journal::call_webhooks`].
+    /// `configuration` is the keepalived.conf that names the webhooks. Call it after [`Journal::configure_webhooks`].
     pub fn relay_commands(&self, store: Option<&Path>, configuration: &Path) {
         let applied = paths::path(&paths::directory(), APPLY, "");
         for path in store.map(|it| it.with_extension("journal")).into_iter().chain([applied]) {
@@ -381,7 +381,7 @@ impl Writer {
             Item::Input(input) => {
                 self.has_state |= matches!(input.step, Step::Begin { .. });
                 let up = Timestamp::from_duration(Duration::from_nanos(input.time.mono.nanos()));
-                self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
+                self.put(&self.entry(0, up, Routers::default(), 0, EntryContent::Input(input)));
             }
             Item::Follow(published) => self.published = Some(*published),
             Item::Relay(mut relay) => {
@@ -417,7 +417,7 @@ impl Writer {
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {
         self.lock_file();
         self.number += 1;
-        let entry = self.entry(self.number, up, routers, repeated, What::Event(record));
+        let entry = self.entry(self.number, up, routers, repeated, EntryContent::Event(record));
         self.put(&entry);
         self.delivery.post(&entry);
     }
@@ -428,7 +428,7 @@ impl Writer {
         up: Timestamp,
         routers: Routers,
         repeated: u64,
-        what: What,
+        what: EntryContent,
     ) -> Entry {
         Entry {
             number,

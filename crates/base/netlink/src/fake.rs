@@ -60,7 +60,7 @@ impl FakeKernel {
     }
 
     /// Discards all queued errors.
-    pub fn relent(&mut self) {
+    pub fn clear_errors(&mut self) {
         self.refusals.clear();
         self.dump_failures.clear();
     }

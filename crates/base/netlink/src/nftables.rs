@@ -51,7 +51,7 @@ use std::net::IpAddr;
 use crate::{Family, KernelError};
 pub use arp_guard::ArpGuard;
 pub use detour::Detour;
-pub use evaluate::{Fate, Packet, RuleLocation, TCP, UDP};
+pub use evaluate::{Disposition, Packet, RuleLocation, TCP, UDP};
 pub use forwarder::{Flow, Forwarder, ForwardingRules, Hop};
 pub use listing::Ruleset;
 pub use marks::{Marked, Marks};
@@ -171,7 +171,7 @@ impl<R: Rules> Nftables<R> {
         let Some(watch) = watch else { return self.apply(wanted) };
         let own = self.socket.port()?;
         if watch.saw_removal(&self.options.table) {
-            self.distrust();
+            self.invalidate();
         }
         let mut applied = Ok(());
         for _ in 0..ATTEMPTS {
@@ -179,13 +179,13 @@ impl<R: Rules> Nftables<R> {
             if !watch.read(&self.options.table, Some(own)) {
                 break;
             }
-            self.distrust();
+            self.invalidate();
         }
         applied
     }
 
     /// Makes the next [`Self::apply`] replace the tables completely, after another program has changed them.
-    pub fn distrust(&mut self) {
+    pub fn invalidate(&mut self) {
         self.installed = None;
     }
 

@@ -109,7 +109,7 @@ impl Node {
         if *change != Change::Read && state.has_proxies {
             state.undelivered = self.deliver(&state.set, now).err();
         }
-        events.into_iter().for_each(|event| self.journal().tell(event, 0));
+        events.into_iter().for_each(|event| self.journal().add_unnumbered(event, 0));
         Ok(state)
     }
 

@@ -215,7 +215,7 @@ fn canonical(target: &Target, servers: &[&ServerState]) -> Target {
         real_server: only(
             real_names,
             real_server,
-            ServerPattern::of(real_server).address.is_some(),
+            ServerPattern::parse(real_server).address.is_some(),
         ),
     }
 }
@@ -235,7 +235,7 @@ fn ended_by_name(undo: &Override, servers: &[&ServerState]) -> Vec<Override> {
 /// Undoes the records that `undo` names, for servers that no node has.
 fn ended_without_server(undo: &Override, set: &Set) -> Vec<Override> {
     let matches = |given: &str, stored: &str| {
-        given == ALL || given == stored || ServerPattern::of(given).means_name(stored)
+        given == ALL || given == stored || ServerPattern::parse(given).matches_name(stored)
     };
     let is_named = |stored: &Override| match (&undo.target, &stored.target) {
         (

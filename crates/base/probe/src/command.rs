@@ -9,7 +9,7 @@ use std::time::Duration;
 use sys::process::Child;
 use sys::readiness::Readiness;
 use sys::script::{
-    self, Cancelled, GroupSignal, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit, Outcome,
+    self, Cancelled, GroupSignal, KILL_CHECK_AFTER, NotStarted, StartFailure, OnParentExit, Outcome,
     ScriptCommand, is_shortage,
 };
 use tokio::sync::Notify;
@@ -51,19 +51,19 @@ pub enum ScriptFailure {
 impl From<ScriptFailure> for Cause {
     fn from(failure: ScriptFailure) -> Self {
         match failure {
-            ScriptFailure::TemporarilyNotStarted(_) => Self::ours(&failure, false),
-            ScriptFailure::NotStarted(_) => Self::ours(&failure, true),
-            _ => Self::answer(&failure),
+            ScriptFailure::TemporarilyNotStarted(_) => Self::local(&failure, false),
+            ScriptFailure::NotStarted(_) => Self::local(&failure, true),
+            _ => Self::bad_response(&failure),
         }
     }
 }
 
 /// Whether an obstacle is temporary. A file that is open for writing but no longer changes may stay open forever.
-fn is_transient(obstacle: Obstacle, script: &ScriptCommand) -> bool {
+fn is_transient(obstacle: StartFailure, script: &ScriptCommand) -> bool {
     const STALLED: Duration = Duration::from_secs(10);
     let age = || std::fs::metadata(&script.program).ok()?.modified().ok()?.elapsed().ok();
-    obstacle == Obstacle::Shortage
-        || obstacle == Obstacle::BeingWritten && age().is_some_and(|age| age < STALLED)
+    obstacle == StartFailure::Shortage
+        || obstacle == StartFailure::BeingWritten && age().is_some_and(|age| age < STALLED)
 }
 
 /// Runs the script until it exits or times out. `dynamic`: exit statuses 2..=255 are weights 0..=253.
@@ -87,7 +87,7 @@ pub async fn run(
     }
     let script = match reaper.start(script, owner, Kind::MiscCheck) {
         Ok(script) => script,
-        Err(not_started) if is_transient(not_started.obstacle, script) => {
+        Err(not_started) if is_transient(not_started.kind, script) => {
             return end(ScriptFailure::TemporarilyNotStarted(not_started.reason));
         }
         Err(not_started) => return fail(ScriptFailure::NotStarted(not_started.reason)),
@@ -124,7 +124,7 @@ pub async fn outcome(
     }
     match reaper.start(command, owner, Kind::ExternalCheck) {
         Ok(script) => Ok(script.outcome(Deadline::since(started, within)).await),
-        Err(not_started) if not_started.obstacle == Obstacle::Shortage => Err(not_started),
+        Err(not_started) if not_started.kind == StartFailure::Shortage => Err(not_started),
         Err(not_started) => Ok(Outcome::NotStarted(not_started.reason)),
     }
 }
@@ -267,10 +267,10 @@ impl ChildReaper {
                 script::reap(child);
                 Err(NotStarted {
                     reason: format!("{}: cannot wait for it: {error}", command.program.display()),
-                    obstacle: if is_shortage(&error) {
-                        Obstacle::Shortage
+                    kind: if is_shortage(&error) {
+                        StartFailure::Shortage
                     } else {
-                        Obstacle::Other
+                        StartFailure::Other
                     },
                 })
             }
@@ -463,7 +463,7 @@ mod tests {
             let failure =
                 run(&command, Duration::from_secs(5), false, ID, &reaper).await.unwrap_err();
             let expected = ScriptFailure::Unkillable { count: 1 };
-            assert_eq!((failure.cause.is_ours(), &failure.cause), (false, &expected.into()));
+            assert_eq!((failure.cause.is_local(), &failure.cause), (false, &expected.into()));
             assert_eq!(
                 failure.to_string(),
                 failure.cause.to_string(),
@@ -490,7 +490,7 @@ mod tests {
                 let failure = run(&script, Duration::from_secs(60), false, ID, &reaper).await;
                 let cause = failure.unwrap_err().cause;
                 assert!(
-                    matches!(cause, Cause::Ours { permanent, .. } if permanent == expected),
+                    matches!(cause, Cause::Local { permanent, .. } if permanent == expected),
                     "{cause:?}"
                 );
             }

@@ -39,7 +39,7 @@ pub async fn connect_tcp_from(
         TcpStream::from_std(socket.into()).map_err(|error| fail(failed(Socket::Create)(error)))?;
     // A socket becomes writable when the connection succeeds or fails.
     match within(target.timeout, stream.writable()).await {
-        None => return Err(fail(Cause::NoAnswer { within: target.timeout })),
+        None => return Err(fail(Cause::Timeout { within: target.timeout })),
         Some(Err(error)) => return Err(fail(cause(&error, target.timeout))),
         Some(Ok(())) => {}
     }
@@ -78,7 +78,7 @@ pub(crate) fn begin_tcp(
     if target.bind_port.is_some() {
         // The port must be free for the next probe. A regular close would block it for a minute
         // (TIME_WAIT); a reset does not.
-        sys::closing::by_reset(&socket);
+        sys::closing::set_abortive(&socket);
     } else if after_connect == AfterConnect::Close {
         // Delays the last ACK of the handshake, so that it is sent together with our FIN and saves
         // a packet. (A reset instead would abort the connection before the server accepts it.)
@@ -110,7 +110,7 @@ pub fn connect_udp(target: &Target) -> Result<UdpSocket, Failure> {
 /// The kernel gave up before our timeout (after fewer SYN retries): that is a timeout too.
 pub(crate) fn cause(error: &io::Error, within: Duration) -> Cause {
     match error.kind() {
-        io::ErrorKind::TimedOut => Cause::NoAnswer { within },
+        io::ErrorKind::TimedOut => Cause::Timeout { within },
         _ => Cause::of(error),
     }
 }

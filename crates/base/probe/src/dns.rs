@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-pub use message::{Head, Query, Stray, decode, head, records};
+pub use message::{Head, Query, Unrelated, decode, head, records};
 
 use crate::connect::{connect_tcp, connect_udp};
 use crate::deadline::{self, Deadline};
@@ -68,13 +68,13 @@ pub enum DnsFailure {
     OnlyUnrelated {
         count: u32,
         /// Why the last one was ignored.
-        last: Stray,
+        last: Unrelated,
         /// The configured timeout.
         within: Duration,
     },
     /// The TCP response does not answer the query.
     #[error("a DNS response over TCP {0}")]
-    Unrelated(Stray),
+    Unrelated(Unrelated),
     /// The TCP connection was closed before the response was complete.
     #[error("connection closed before the DNS response over TCP")]
     Closed,
@@ -85,7 +85,7 @@ pub enum DnsFailure {
 
 impl From<DnsFailure> for Cause {
     fn from(failure: DnsFailure) -> Self {
-        Self::answer(&failure)
+        Self::bad_response(&failure)
     }
 }
 
@@ -143,14 +143,14 @@ async fn query_over_udp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), F
     let (within, mut deadline) = (target.timeout, Deadline::new(target.timeout));
     // Without EDNS a response has at most 512 bytes (RFC 1035 §4.2.1); servers may send more.
     let mut buffer = vec![0; 4096];
-    let mut unrelated: Option<(u32, Stray)> = None;
+    let mut unrelated: Option<(u32, Unrelated)> = None;
     loop {
         let count = match deadline.wait(socket.recv(&mut buffer)).await {
             Some(Ok(count)) => count,
             Some(Err(error)) => return Err(fail(Cause::of(&error))),
             None => {
                 return Err(fail(match unrelated {
-                    None => Cause::NoAnswer { within },
+                    None => Cause::Timeout { within },
                     Some((count, last)) => DnsFailure::OnlyUnrelated { count, last, within }.into(),
                 }));
             }
@@ -181,7 +181,7 @@ async fn query_over_tcp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), F
         std::io::Result::Ok(bytes)
     };
     let bytes = match deadline::within(within, exchange).await {
-        None => return Err(fail(Cause::NoAnswer { within })),
+        None => return Err(fail(Cause::Timeout { within })),
         Some(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             return Err(fail(DnsFailure::Closed.into()));
         }

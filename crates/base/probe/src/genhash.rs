@@ -220,7 +220,7 @@ impl Options {
         };
         match timeout(within, send).await {
             Ok(sent) => sent.map_err(|error| cause(&error))?,
-            Err(_) => return Err(Cause::NoAnswer { within }.into()),
+            Err(_) => return Err(Cause::Timeout { within }.into()),
         }
         let mut response = Response::to(self.protocol);
         let mut buffer = vec![0; 16 * 1024];
@@ -231,7 +231,7 @@ impl Options {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
                 Ok(Err(error)) => return Err(cause(&error).into()),
                 Err(_) if response.bytes_received() == 0 => {
-                    return Err(Cause::NoAnswer { within }.into());
+                    return Err(Cause::Timeout { within }.into());
                 }
                 Err(_) => {
                     let bytes = response.bytes_received();
@@ -244,7 +244,7 @@ impl Options {
             }
             let mut printed = Ok(());
             let progress = response
-                .take(buffer.get(..count).unwrap_or_default(), &mut |piece| {
+                .feed(buffer.get(..count).unwrap_or_default(), &mut |piece| {
                     if printed.is_ok() {
                         printed = page.take(&piece);
                     }

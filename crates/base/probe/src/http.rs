@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 
-pub use expect::{HttpFailure, Judge, Page, Search, Summary};
+pub use expect::{HttpFailure, Validator, Page, Search, Summary};
 pub use request::{Version, request};
 
 use crate::connect::connect_tcp;
@@ -65,8 +65,8 @@ pub struct Shared {
 
 impl Shared {
     /// Reloads certificates and keys before the next probes.
-    pub fn read_files_again(&self) {
-        self.tls.read_files_again();
+    pub fn reload_files(&self) {
+        self.tls.reload_files();
     }
 }
 
@@ -137,7 +137,7 @@ impl Exchange<'_> {
     async fn over_tls(&self, mut stream: TlsStream<TcpStream>) -> Result<Summary, Cause> {
         self.send_request(&mut stream).await?;
         let renegotiates = within(self.step_timeout, tls::renegotiates(&stream)).await;
-        let renegotiates = renegotiates.ok_or(Cause::NoAnswer { within: self.step_timeout })?;
+        let renegotiates = renegotiates.ok_or(Cause::Timeout { within: self.step_timeout })?;
         let renegotiates = renegotiates.map_err(|error| cause(&error))?;
         // Apache waits for our handshake. After close_notify it continues if the certificate is optional. Other servers
         // would abort.
@@ -158,7 +158,7 @@ impl Exchange<'_> {
     async fn send_request(&self, stream: &mut (impl AsyncWrite + Unpin)) -> Result<(), Cause> {
         match within(self.step_timeout, send(stream, &self.request)).await {
             Some(sent) => sent.map_err(|error| cause(&error)),
-            None => Err(Cause::NoAnswer { within: self.step_timeout }),
+            None => Err(Cause::Timeout { within: self.step_timeout }),
         }
     }
 
@@ -167,12 +167,12 @@ impl Exchange<'_> {
         mut stream: impl AsyncBufRead + AsyncWrite + Unpin,
         response: &mut Response,
     ) -> Result<Summary, Cause> {
-        let mut validator = Judge::new(self.page);
+        let mut validator = Validator::new(self.page);
         let end = self.read(&mut stream, response, &mut validator).await;
         if end.is_ok() && self.requires_close_notify() {
             self.read_until_close_notify(&mut stream, response).await?;
         }
-        if end.is_ok() || response.status().is_some_and(|it| validator.status(it).is_err()) {
+        if end.is_ok() || response.status().is_some_and(|it| validator.check_status(it).is_err()) {
             let _ =
                 timeout(self.step_timeout.min(LINGER), close(&mut stream, self.closes_first)).await;
         }
@@ -180,11 +180,11 @@ impl Exchange<'_> {
         let end = end?;
 
         let status = response.status().unwrap_or_default();
-        if let Some(Search { answer: text, head }) = validator.body(end)?
+        if let Some(Search { response: text, head }) = validator.check_body(end)?
             && let Some(regex) = &self.page.regex
         {
             let expression = self.expressions.get(regex);
-            validator.found(expression.search(text, head, self.step_timeout).await, end)?;
+            validator.check_match(expression.search(text, head, self.step_timeout).await, end)?;
         }
         Ok(Summary { status, bytes: validator.bytes() })
     }
@@ -194,7 +194,7 @@ impl Exchange<'_> {
         &self,
         stream: &mut (impl AsyncBufRead + Unpin),
         response: &mut Response,
-        validator: &mut Judge<'_>,
+        validator: &mut Validator<'_>,
     ) -> Result<End, Cause> {
         let mut is_status_checked = false;
         loop {
@@ -202,7 +202,7 @@ impl Exchange<'_> {
                 return Ok(response.end().map_err(HttpFailure::from)?);
             };
             let progress = response
-                .take(received, &mut |piece| validator.take(&piece))
+                .feed(received, &mut |piece| validator.feed(&piece))
                 .map_err(HttpFailure::from)?;
             let count = received.len();
             stream.consume(count);
@@ -210,7 +210,7 @@ impl Exchange<'_> {
                 validator.end_of_record();
             }
             if let (false, Some(status)) = (is_status_checked, response.status()) {
-                validator.status(status)?;
+                validator.check_status(status)?;
                 is_status_checked = true;
             }
             if progress == Progress::Complete {
@@ -257,7 +257,7 @@ impl Exchange<'_> {
             }
             Some(Err(error)) => Err(cause(&error)),
             None if response.bytes_received() == 0 => {
-                Err(Cause::NoAnswer { within: self.step_timeout })
+                Err(Cause::Timeout { within: self.step_timeout })
             }
             None if is_total_limit => {
                 let within = self.step_timeout * MAX_TIMEOUTS;

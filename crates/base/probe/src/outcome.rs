@@ -67,7 +67,7 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.cause, self.from) {
-            (Cause::NoAnswer { within }, Some(from)) => {
+            (Cause::Timeout { within }, Some(from)) => {
                 write!(f, "no response from {from} within {}", Seconds(*within))
             }
             (Cause::Refused, Some(from)) => {
@@ -108,7 +108,7 @@ pub enum Cause {
     Unreachable(Errno),
     /// Timed out without a response.
     #[error("no response within {}", Seconds(*.within))]
-    NoAnswer {
+    Timeout {
         /// The configured timeout.
         within: Duration,
     },
@@ -117,15 +117,15 @@ pub enum Cause {
     Socket { step: Socket, error: Errno },
     /// An unexpected response, described by its protocol.
     #[error("{0}")]
-    Answer(Box<str>),
+    BadResponse(Box<str>),
     /// The server's TLS certificate was rejected.
     #[error("{0}")]
     Certificate(Box<str>),
     /// A local problem prevented the probe.
     #[error("{reason}")]
-    Ours {
+    Local {
         reason: Box<str>,
-        /// See [`Cause::is_lasting`].
+        /// See [`Cause::is_permanent`].
         permanent: bool,
     },
 }
@@ -160,30 +160,30 @@ impl Cause {
     }
 
     /// An unexpected response.
-    pub fn answer(failure: &impl fmt::Display) -> Self {
-        Self::Answer(failure.to_string().into())
+    pub fn bad_response(failure: &impl fmt::Display) -> Self {
+        Self::BadResponse(failure.to_string().into())
     }
 
     /// A local problem.
-    pub fn ours(reason: &impl fmt::Display, permanent: bool) -> Self {
-        Self::Ours { reason: reason.to_string().into(), permanent }
+    pub fn local(reason: &impl fmt::Display, permanent: bool) -> Self {
+        Self::Local { reason: reason.to_string().into(), permanent }
     }
 
     /// Whether the problem is local and says nothing about the server.
-    pub fn is_ours(&self) -> bool {
-        matches!(self, Self::Socket { .. } | Self::Ours { .. })
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Socket { .. } | Self::Local { .. })
     }
 
     /// Whether a local problem lasts until the configuration is fixed or a file is restored, unlike a shortage
     /// of descriptors, ports or memory.
-    pub fn is_lasting(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         use nix::libc::{EADDRINUSE, EMFILE, ENFILE, ENOBUFS, ENOMEM};
         match self {
             Self::Socket { step, error: Errno(error) } => {
                 *step != Socket::Connect
                     && ![EMFILE, ENFILE, ENOMEM, ENOBUFS, EADDRINUSE].contains(error)
             }
-            Self::Ours { permanent, .. } => *permanent,
+            Self::Local { permanent, .. } => *permanent,
             _ => false,
         }
     }
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(text(Cause::Reset), "connection reset by 198.51.100.11:80 after 41 ms");
         let within = Duration::from_millis(2_500);
         assert_eq!(
-            text(Cause::NoAnswer { within }),
+            text(Cause::Timeout { within }),
             "no response from 198.51.100.11:80 within 2.5 s"
         );
         assert_eq!(
@@ -271,14 +271,14 @@ mod tests {
             "198.51.100.11:80 is unreachable: No route to host after 41 ms"
         );
         assert_eq!(
-            text(Cause::answer(&"HTTP 503, expected 200-299")),
+            text(Cause::bad_response(&"HTTP 503, expected 200-299")),
             "HTTP 503, expected 200-299, from 198.51.100.11:80 after 41 ms"
         );
     }
 
     #[test]
     fn local_failures_have_no_address() {
-        let local = |took| Failure::local(Cause::answer(&"value 3, expected 0"), took).to_string();
+        let local = |took| Failure::local(Cause::bad_response(&"value 3, expected 0"), took).to_string();
         assert_eq!(local(Duration::from_millis(7)), "value 3, expected 0 after 7 ms");
         assert_eq!(local(Duration::ZERO), "value 3, expected 0");
     }
@@ -286,10 +286,10 @@ mod tests {
     #[test]
     fn local_errors_are_not_server_failures() {
         for local in [99, 98, 11, 12, 105] {
-            assert!(errno(local).is_ours(), "{local}");
+            assert!(errno(local).is_local(), "{local}");
         }
         for remote in [111, 104, 113, 101, 110] {
-            assert!(!errno(remote).is_ours(), "{remote}");
+            assert!(!errno(remote).is_local(), "{remote}");
         }
         assert_eq!(
             text(errno(99)),

@@ -109,7 +109,7 @@ pub async fn run(target: &Target, access: &Access) -> Result<Success, Failure> {
             Some(Ok(_)) => {}
             Some(Err(error)) if is_advisory(&error) => {}
             Some(Err(error)) => return Err(fail(Cause::of(&error))),
-            None => return Err(fail(Cause::NoAnswer { within: target.timeout })),
+            None => return Err(fail(Cause::Timeout { within: target.timeout })),
         }
     }
 }

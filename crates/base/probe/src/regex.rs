@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-pub use regexes::{Expression, Pattern, SEARCHED, TooManySteps, Unusable, objection};
+pub use regexes::{Expression, Pattern, MAX_SEARCHED, TooManySteps, PatternError, pattern_error};
 
 /// Maximum number of concurrent searches per expression.
 const THREADS: usize = 2;
@@ -19,7 +19,7 @@ const MAX_IDLE: Duration = Duration::from_secs(3600);
 /// A shared expression and its running searches.
 #[derive(Debug)]
 pub struct Shared {
-    expression: Result<Arc<Expression>, Unusable>,
+    expression: Result<Arc<Expression>, PatternError>,
     threads: Arc<Semaphore>,
     used: Cell<Instant>,
 }
@@ -33,7 +33,7 @@ impl Shared {
         }
     }
 
-    /// As [`Expression::find_in_answer`]. Long searches run on another thread for at most `limit`.
+    /// As [`Expression::find_in_response`]. Long searches run on another thread for at most `limit`.
     /// A search cannot be cancelled: it continues, and blocks others of the same expression if
     /// there are too many.
     ///
@@ -48,7 +48,7 @@ impl Shared {
         let expression =
             self.expression.as_ref().map_err(|e| SearchFailure::Unusable(e.clone()))?;
         if !expression.needs_thread(&response) {
-            return expression.find_in_answer(&response, head).map_err(SearchFailure::from);
+            return expression.find_in_response(&response, head).map_err(SearchFailure::from);
         }
         let permit = timeout(limit, Arc::clone(&self.threads).acquire_owned()).await;
         let Ok(Ok(permit)) = permit else { return Err(SearchFailure::Busy) };
@@ -56,7 +56,7 @@ impl Shared {
         let (sender, receiver) = oneshot::channel();
         // Not tokio's pool: the runtime's shutdown would wait for the search.
         let thread = std::thread::Builder::new().name("expression".to_owned()).spawn(move || {
-            let found = expression.find_in_answer(&response, head);
+            let found = expression.find_in_response(&response, head);
             drop(permit);
             // The caller may have timed out.
             let _ = sender.send(found);
@@ -76,7 +76,7 @@ impl Shared {
 pub enum SearchFailure {
     /// The expression is invalid.
     #[error("{0}")]
-    Unusable(#[from] Unusable),
+    Unusable(#[from] PatternError),
     /// The search takes too long.
     #[error("matching this response takes too long")]
     TooSlow,

@@ -39,7 +39,7 @@ pub enum SmtpFailure {
 
 impl From<SmtpFailure> for Cause {
     fn from(failure: SmtpFailure) -> Self {
-        Self::answer(&failure)
+        Self::bad_response(&failure)
     }
 }
 
@@ -112,7 +112,7 @@ impl Session<'_> {
         let within = self.target.timeout;
         match deadline::within(within, self.stream.write_all(line.as_bytes())).await {
             Some(sent) => sent.map_err(|error| Cause::of(&error)),
-            None => Err(Cause::NoAnswer { within }),
+            None => Err(Cause::Timeout { within }),
         }
     }
 
@@ -145,9 +145,9 @@ impl Session<'_> {
             }
             match deadline.wait(self.stream.read(&mut buffer)).await {
                 Some(Ok(0)) => return Ok(None),
-                Some(Ok(count)) => self.reader.take(buffer.get(..count).unwrap_or_default()),
+                Some(Ok(count)) => self.reader.feed(buffer.get(..count).unwrap_or_default()),
                 Some(Err(error)) => return Err(Cause::of(&error)),
-                None => return Err(Cause::NoAnswer { within }),
+                None => return Err(Cause::Timeout { within }),
             }
         }
     }

@@ -104,8 +104,8 @@ impl Connection {
     }
 
     /// Fails with a timeout.
-    pub fn give_up(self, target: &Target, now: Instant) -> Failure {
-        let cause = Cause::NoAnswer { within: target.timeout };
+    pub fn time_out(self, target: &Target, now: Instant) -> Failure {
+        let cause = Cause::Timeout { within: target.timeout };
         Failure::new(cause, target.to, now.saturating_duration_since(self.started))
     }
 

@@ -44,7 +44,7 @@ pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
             Err(TlsFailure::Closed.into())
         }
         Some(Err(error)) => Err(cause(&error)),
-        None => Err(Cause::NoAnswer { within }),
+        None => Err(Cause::Timeout { within }),
     }
 }
 
@@ -55,7 +55,7 @@ impl From<TlsFailure> for Cause {
                 Self::Certificate(failure.to_string().into())
             }
             TlsFailure::Session(_) | TlsFailure::Closed | TlsFailure::NoCloseNotify => {
-                Self::answer(&failure)
+                Self::bad_response(&failure)
             }
             // These are local problems.
             TlsFailure::Outdated(_)
@@ -64,7 +64,7 @@ impl From<TlsFailure> for Cause {
             | TlsFailure::Unusable { .. }
             | TlsFailure::Content { .. }
             | TlsFailure::Key { .. }
-            | TlsFailure::NoSystemCas => Self::ours(&failure, true),
+            | TlsFailure::NoSystemCas => Self::local(&failure, true),
         }
     }
 }
@@ -88,7 +88,7 @@ pub async fn diagnose(
     settings: &Settings,
     name: Option<&str>,
 ) -> Cause {
-    if !matches!(cause, Cause::Answer(_) | Cause::Reset) {
+    if !matches!(cause, Cause::BadResponse(_) | Cause::Reset) {
         return cause;
     }
     let name = name.filter(|name| settings.sni && name.parse::<IpAddr>().is_err());

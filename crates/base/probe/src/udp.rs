@@ -61,7 +61,7 @@ pub enum Mismatch {
 
 impl From<Mismatch> for Cause {
     fn from(mismatch: Mismatch) -> Self {
-        Self::answer(&mismatch)
+        Self::bad_response(&mismatch)
     }
 }
 
@@ -110,7 +110,7 @@ pub async fn run(check: &Udp) -> Result<Success, Failure> {
         },
         Some(Err(error)) => fail(Cause::of(&error)),
         None if check.reply.is_none() => Ok(Success::new("sent, not refused", started.elapsed())),
-        None => fail(Cause::NoAnswer { within: target.timeout }),
+        None => fail(Cause::Timeout { within: target.timeout }),
     }
 }
 

@@ -22,7 +22,7 @@ pub fn print(text: &str) -> u8 {
         Some(Some(file)) => Box::new(file),
         _ => Box::new(std::io::stdout().lock()),
     };
-    match out.write_all(harmless(text).as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(escape_controls(text).as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             eprintln!("standard output: {error}");
             1
@@ -31,7 +31,7 @@ pub fn print(text: &str) -> u8 {
     }
 }
 
-/// If `colours` is true, [`harmless`] keeps this program's colour sequences from now on. Returns `colours`.
+/// If `colours` is true, [`escape_controls`] keeps this program's colour sequences from now on. Returns `colours`.
 pub fn allow_colours(colours: bool) -> bool {
     USES_COLOURS.fetch_or(colours, Ordering::Relaxed);
     colours
@@ -39,7 +39,7 @@ pub fn allow_colours(colours: bool) -> bool {
 
 /// Escapes control characters, which may come from a server, another node or a file. Line ends, tabs and this program's
 /// colours are kept. The escapes are JSON's, so a JSON document keeps its meaning.
-pub fn harmless(text: &str) -> String {
+pub fn escape_controls(text: &str) -> String {
     without_controls(text, USES_COLOURS.load(Ordering::Relaxed))
 }
 

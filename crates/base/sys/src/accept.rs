@@ -16,7 +16,7 @@ const BACKLOG: i32 = 128;
 ///
 /// # Errors
 /// The port is in use.
-pub fn listen_ahead(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn listen_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     match address {
@@ -78,7 +78,7 @@ pub fn allow_fragments(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
 
 /// TCP socket options that the standard library does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum TcpOption {
     /// Accept connections only when their first data has arrived, or after this many seconds.
     DeferAccept(i32),
     /// Accept data in SYN packets, for at most this many pending connections.
@@ -91,11 +91,11 @@ pub enum Choice {
 ///
 /// # Errors
 /// The system does not support it.
-pub fn set(socket: impl AsFd, choice: Choice) -> io::Result<()> {
+pub fn set(socket: impl AsFd, choice: TcpOption) -> io::Result<()> {
     let (name, value) = match choice {
-        Choice::DeferAccept(seconds) => (libc::TCP_DEFER_ACCEPT, seconds),
-        Choice::FastOpen(clients) => (libc::TCP_FASTOPEN, clients),
-        Choice::FastConnect => (libc::TCP_FASTOPEN_CONNECT, 1),
+        TcpOption::DeferAccept(seconds) => (libc::TCP_DEFER_ACCEPT, seconds),
+        TcpOption::FastOpen(clients) => (libc::TCP_FASTOPEN, clients),
+        TcpOption::FastConnect => (libc::TCP_FASTOPEN_CONNECT, 1),
     };
     ffi::set_option(socket.as_fd(), libc::IPPROTO_TCP, name, value)
 }

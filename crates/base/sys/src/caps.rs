@@ -109,7 +109,7 @@ fn mask(capabilities: &[Capability]) -> u64 {
 ///
 /// # Errors
 /// Those of `change`.
-pub fn keep_through(
+pub fn keep_across_user_change(
     kept: &[Capability],
     change: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
@@ -124,7 +124,7 @@ pub fn keep_through(
 ///
 /// # Errors
 /// A seccomp filter forbids it.
-pub fn gain_no_more() -> io::Result<()> {
+pub fn set_no_new_privs() -> io::Result<()> {
     Ok(nix::sys::prctl::set_no_new_privs()?)
 }
 

@@ -173,7 +173,7 @@ impl Channel {
 }
 
 /// The kernel's maximum number of descriptors per message.
-pub const MOST_DESCRIPTORS: usize = 253;
+pub const KERNEL_MAX_DESCRIPTORS: usize = 253;
 
 /// Reads bytes and accompanying descriptors from a stream, like `read`: blocking if the socket is.
 /// No bytes: the peer has closed it.
@@ -181,7 +181,7 @@ pub const MOST_DESCRIPTORS: usize = 253;
 /// # Errors
 /// Reading failed, or more descriptors than possible arrived.
 pub fn read_descriptors(stream: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
-    let mut control = cmsg_space!([RawFd; MOST_DESCRIPTORS]);
+    let mut control = cmsg_space!([RawFd; KERNEL_MAX_DESCRIPTORS]);
     let mut parts = [IoSliceMut::new(buffer)];
     let message = loop {
         let (fd, flags) = (stream.as_fd().as_raw_fd(), MsgFlags::MSG_CMSG_CLOEXEC);

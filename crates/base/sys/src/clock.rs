@@ -48,7 +48,7 @@ pub fn boot_id() -> String {
 }
 
 /// Processor time used by this process.
-pub fn used() -> Duration {
+pub fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }
 

@@ -159,7 +159,7 @@ pub fn install(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
 ///
 /// # Errors
 /// The first path that cannot be written, with the system's error.
-pub fn check_room<'a>(
+pub fn check_space<'a>(
     files: impl IntoIterator<Item = (&'a Path, usize)>,
 ) -> Result<(), (&'a Path, io::Error)> {
     let mut created = Vec::new();
@@ -301,7 +301,7 @@ const WRITE_THROUGH: i32 = OFlag::O_DSYNC.bits();
 ///
 /// # Errors
 /// As [`append`].
-pub fn append_through(path: &Path, mode: u32) -> io::Result<File> {
+pub fn append_durably(path: &Path, mode: u32) -> io::Result<File> {
     append_with(path, mode, WRITE_THROUGH)
 }
 

@@ -28,7 +28,7 @@ pub fn is_own(pid: u32) -> bool {
 ///
 /// # Errors
 /// The fork failed.
-pub fn stay_behind_if_first() -> io::Result<()> {
+pub fn fork_if_pid_1() -> io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());
     }

@@ -17,7 +17,7 @@ const STEP: libc::c_int = 32 << 20;
 const ORDINARY_STEP: libc::c_int = 128 << 10;
 
 /// While this exists the main thread's heap grows in large steps with huge pages, which saves
-/// thousands of page faults. [`give_back`] returns the unused remainder.
+/// thousands of page faults. [`release_unused`] returns the unused remainder.
 #[derive(Debug)]
 pub struct LargeSteps {
     /// The addresses for which huge pages were requested.
@@ -91,7 +91,7 @@ fn set_step(bytes: libc::c_int) {
 
 /// Disables glibc's fastbins, so that small freed chunks are coalesced at once. The event loop aligns its
 /// per-connection state, and the fragments that this leaves would stay unused.
-pub fn join_freed_pieces() {
+pub fn disable_fastbins() {
     #[cfg(target_env = "gnu")]
     // SAFETY: no pointers; glibc takes its own locks.
     unsafe {
@@ -137,7 +137,7 @@ fn set_heaps(count: u8) {
 ///
 /// The program's own pages are unmapped too, because most of them were only needed to read the
 /// configuration. They stay in the page cache and are mapped again on access.
-pub fn give_back() {
+pub fn release_unused() {
     trim();
     unmap_program();
 }
@@ -184,7 +184,7 @@ mod tests {
     fn memory_in_use_is_untouched() {
         let kept = vec![7_u8; 1 << 20];
         drop(vec![1_u8; 1 << 20]);
-        super::give_back();
+        super::release_unused();
         assert!(kept.iter().all(|byte| *byte == 7));
     }
 }

@@ -116,17 +116,17 @@ pub fn shared_room() -> Option<(Limit, u64)> {
 }
 
 /// Makes this process the OOM killer's first choice. Otherwise it picks the largest process.
-pub fn give_way() {
+pub fn prefer_for_oom_kill() {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }
 
-/// Like [`give_way`], and makes allocations beyond `room` more bytes fail, which aborts this process without a core
+/// Like [`prefer_for_oom_kill`], and makes allocations beyond `room` more bytes fail, which aborts this process without a core
 /// dump. That avoids the OOM killer, which with `memory.oom.group` would kill the whole cgroup.
 ///
 /// # Errors
 /// `/proc` is not mounted.
 pub fn confine(room: u64) -> io::Result<()> {
-    give_way();
+    prefer_for_oom_kill();
     let (soft, hard) = getrlimit(Resource::RLIMIT_DATA)?;
     setrlimit(Resource::RLIMIT_DATA, soft.min(status("VmData:")?.saturating_add(room)), hard)?;
     Ok(nix::sys::prctl::set_dumpable(false)?)

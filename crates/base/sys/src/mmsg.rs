@@ -179,7 +179,7 @@ pub struct SendFailure {
 impl SendFailure {
     /// Whether the socket's buffer or the interface's queue was full.
     #[must_use]
-    pub fn is_for_lack_of_room(&self) -> bool {
+    pub fn is_buffer_full(&self) -> bool {
         self.error.kind() == io::ErrorKind::WouldBlock
             || self.error.raw_os_error() == Some(libc::ENOBUFS)
     }

@@ -47,7 +47,7 @@ fn holder(pid: Option<u32>) -> String {
 
 impl PidFileError {
     /// Whether the disk is full or read-only, which should not prevent a start.
-    pub fn is_of_disk(&self) -> bool {
+    pub fn is_disk_error(&self) -> bool {
         matches!(self, Self::Io(error) if is_disk_error(error))
     }
 }

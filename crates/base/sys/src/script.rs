@@ -119,12 +119,12 @@ pub enum OnParentExit {
 pub struct NotStarted {
     /// The reason and a hint.
     pub reason: String,
-    pub obstacle: Obstacle,
+    pub kind: StartFailure,
 }
 
 /// What keeps a program from starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum StartFailure {
     /// This machine is out of descriptors, processes or memory: the program is not the cause.
     Shortage,
     /// A process has the file open for writing.
@@ -163,7 +163,7 @@ impl ScriptCommand {
         on_parent_exit: OnParentExit,
     ) -> Result<Child, NotStarted> {
         // As usual, a file without a line such as `#!/bin/sh` is run by the shell.
-        let mut start = Command::new(&self.program).args(&self.args).shell_fallback().gives_way();
+        let mut start = Command::new(&self.program).args(&self.args).shell_fallback().without_oom_protection();
         // With this variable, `runc` and `podman` wait for the container to report readiness, which most never do.
         start = start.env_remove("NOTIFY_SOCKET");
         if let Some(name) = &self.name {
@@ -192,7 +192,7 @@ impl ScriptCommand {
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
             }
-            _ => Err(NotStarted { reason: explain(self, &error), obstacle: failure_kind(&error) }),
+            _ => Err(NotStarted { reason: explain(self, &error), kind: failure_kind(&error) }),
         })
     }
 }
@@ -223,12 +223,12 @@ pub fn reap(mut script: Child) -> Outcome {
     }
 }
 
-fn failure_kind(error: &SpawnError) -> Obstacle {
+fn failure_kind(error: &SpawnError) -> StartFailure {
     match (&error.step, error.source.raw_os_error().map(Errno::from_raw)) {
-        _ if is_shortage(&error.source) => Obstacle::Shortage,
-        (_, Some(Errno::ETXTBSY)) => Obstacle::BeingWritten,
-        (Step::Execute, None | Some(Errno::EACCES | Errno::ENOENT)) => Obstacle::Unrunnable,
-        _ => Obstacle::Other,
+        _ if is_shortage(&error.source) => StartFailure::Shortage,
+        (_, Some(Errno::ETXTBSY)) => StartFailure::BeingWritten,
+        (Step::Execute, None | Some(Errno::EACCES | Errno::ENOENT)) => StartFailure::Unrunnable,
+        _ => StartFailure::Other,
     }
 }
 

@@ -205,7 +205,7 @@ impl AsFd for Signals {
 
 /// Blocks the signals for reloads and dumps, so that they do not kill a daemon that is still reading its configuration.
 /// They stay pending for [`Signals`]. Call this before starting threads.
-pub fn put_off(signals: &[Signal]) {
+pub fn defer(signals: &[Signal]) {
     // This fails only for lack of a descriptor, and by then the signals are blocked.
     let _ = Signals::block(signals);
 }

@@ -57,7 +57,7 @@ pub fn local_ids(name: &str) -> Option<(u32, u32)> {
 
 /// Describes the user of a process: `root`, or `alice as root` after `sudo`. Directory services are not queried,
 /// because they may hang.
-pub fn who(pid: u32, uid: u32) -> String {
+pub fn describe_process_user(pid: u32, uid: u32) -> String {
     if pid == 1 {
         return "the service manager".to_owned();
     }
@@ -142,7 +142,7 @@ pub fn become_ids(uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
 ///
 /// # Errors
 /// Not permitted.
-pub fn become_ids_apart(uid: u32, gid: u32, real: u32) -> io::Result<()> {
+pub fn become_ids_with_real_uid(uid: u32, gid: u32, real: u32) -> io::Result<()> {
     become_ids(None, Some(gid))?;
     let real = Uid::from_raw(real);
     if Uid::effective().is_root() && nix::unistd::setresuid(real, Uid::from_raw(uid), real).is_ok()
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(describe(table, Some(u32::MAX), 0), "root");
         assert_eq!(describe(table, Some(1000), 1000), "alice");
         assert_eq!(describe(table, None, 1234), "user 1234");
-        assert_eq!(who(1, 0), "the service manager");
+        assert_eq!(describe_process_user(1, 0), "the service manager");
     }
 
     #[test]

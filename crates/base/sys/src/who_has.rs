@@ -17,18 +17,18 @@ use crate::ffi;
 use crate::mmsg::Address;
 
 /// An address and the MAC address of its holder.
-pub type Answer = (Ipv4Addr, [u8; 6]);
+pub type ArpReply = (Ipv4Addr, [u8; 6]);
 
 /// An ARP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Question {
+pub struct ArpRequest {
     /// An address of this machine, or unspecified.
     pub sender: Ipv4Addr,
     /// The address to resolve.
     pub target: Ipv4Addr,
 }
 
-impl Question {
+impl ArpRequest {
     /// A request without a sender address, which does not change any neighbour's cache.
     pub const fn probe(target: Ipv4Addr) -> Self {
         Self { sender: Ipv4Addr::UNSPECIFIED, target }
@@ -43,9 +43,9 @@ impl Question {
 pub fn who_has(
     ifindex: u32,
     own: [u8; 6],
-    requests: &[Question],
+    requests: &[ArpRequest],
     timeout: Duration,
-) -> io::Result<Vec<Answer>> {
+) -> io::Result<Vec<ArpReply>> {
     let arp = u16::from(EtherType::Arp);
     let fd = ffi::socket(libc::AF_PACKET, libc::SOCK_RAW, i32::from(arp.to_be()))?;
     ffi::bind(fd.as_fd(), &Address::link(ifindex, arp))?;
@@ -61,7 +61,7 @@ pub fn who_has(
         send(fd.as_raw_fd(), &frame, MsgFlags::empty())?;
     }
     let deadline = Instant::now() + timeout;
-    let mut replies: Vec<Answer> = Vec::new();
+    let mut replies: Vec<ArpReply> = Vec::new();
     let mut buffer = [0; 256];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -90,7 +90,7 @@ pub fn who_has(
 }
 
 /// The sender's addresses in an ARP packet. Requests contain them too.
-fn parse_sender(frame: &[u8]) -> Option<Answer> {
+fn parse_sender(frame: &[u8]) -> Option<ArpReply> {
     let frame = ethernet::Packet::new_checked(frame).ok()?;
     let packet = Packet::new_checked(frame.payload()).ok()?;
     match Repr::parse(&packet).ok()?.sender() {

@@ -5,7 +5,7 @@ use std::fs;
 
 use libtest_mimic::{Arguments, Trial};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use standfast_sys::memory::{LargeSteps, give_back};
+use standfast_sys::memory::{LargeSteps, release_unused};
 use standfast_sys::{heap, memory_limits};
 
 #[global_allocator]
@@ -21,7 +21,7 @@ fn main() {
         let meanwhile = growth();
         drop(steps);
         let huge = wants_huge_pages();
-        give_back();
+        release_unused();
         (small, before, meanwhile, growth(), huge)
     });
     let trial = Trial::test("heap_grows_in_large_steps_only_while_requested", move || {

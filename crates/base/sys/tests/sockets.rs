@@ -530,7 +530,7 @@ fn address_holder_replies_to_arp_probe() {
     let (near, _) = veth_pair(0);
     let targets = [1, 200].map(|host| Ipv4Addr::new(203, 0, 113, host));
     let own = [2, 0, 0, 0, 0, 9];
-    let probes = targets.map(sys::who_has::Question::probe);
+    let probes = targets.map(sys::who_has::ArpRequest::probe);
     let replies = sys::who_has::who_has(near, own, &probes, Duration::from_millis(300)).unwrap();
     assert_eq!(replies.iter().map(|(address, _)| *address).collect::<Vec<_>>(), targets[..1]);
 }

@@ -30,7 +30,7 @@ impl Clients {
     }
 
     /// Makes each client reload its files before its next handshake.
-    pub fn read_files_again(&self) {
+    pub fn reload_files(&self) {
         self.0.borrow_mut().values_mut().for_each(|client| client.checked_at = None);
     }
 

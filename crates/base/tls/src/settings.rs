@@ -59,7 +59,7 @@ impl Settings {
     }
 
     /// Loads the CA file and the client's certificate and key, and returns the error, if any.
-    pub fn objection(&self) -> Option<TlsFailure> {
+    pub fn load_error(&self) -> Option<TlsFailure> {
         self.config().err()
     }
 

@@ -246,7 +246,7 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
         for der in x509::blocks(&pem, "X509 CRL") {
             let Some(list) = RevocationList::parse(&der) else { continue };
             let Some(since) = x509::seconds(list.since) else { continue };
-            all.push(LoadedList { path: path.as_str().into(), issuer: list.name.plain(), since });
+            all.push(LoadedList { path: path.as_str().into(), issuer: list.name.canonical(), since });
         }
     }
     all

@@ -109,7 +109,7 @@ async fn run_checks(mut subject: Subject, reaper: Rc<ChildReaper>) {
                 // time.
                 let has_moved =
                     first_at.take().zip(subject.server.address()).is_some_and(|(a, b)| a != b);
-                if has_moved && lock(&subject.server.health).has_chance() {
+                if has_moved && lock(&subject.server.health).has_fast_rise() {
                     continue;
                 }
                 // If this process was stalled meanwhile, the server may have responded in time.
@@ -142,7 +142,7 @@ async fn run_checks(mut subject: Subject, reaper: Rc<ChildReaper>) {
 async fn wait_for_check(server: &ServerState, next: Millis) {
     let mut timer = <Timer>::default();
     if timer.within(next, server.checks.check_soon.notified()).await.is_ok()
-        && !lock(&server.health).has_chance()
+        && !lock(&server.health).has_fast_rise()
     {
         let check = &server.config.check;
         let next = next.min(clock::after(check.fast.unwrap_or(check.interval)));
@@ -179,7 +179,7 @@ fn record_result(subject: &Subject, verdict: Verdict) {
 async fn run_agent_checks(mut subject: Subject, agent: Agent) {
     while subject.refresh() {
         let checks = Arc::clone(&subject.server.checks);
-        if lock(&subject.server.health).is_asked() {
+        if lock(&subject.server.health).is_agent_enabled() {
             let query = Box::pin(agent::query(&subject, &agent));
             let (verdict, agent_report) = with_flag_set(&checks.querying_agent, query).await;
             if !subject.refresh() {

@@ -332,7 +332,7 @@ impl Group {
         let assignment = |server: &Arc<ServerState>| {
             let weight = pool.as_ref().and_then(|pool| {
                 // The servers of a template are adjacent.
-                let is_next = pool.who(next).is_some_and(|it| Arc::ptr_eq(it, server));
+                let is_next = pool.handle(next).is_some_and(|it| Arc::ptr_eq(it, server));
                 let index = if is_next { next } else { self.proxy.pool_index(pool, server)? };
                 next = index + 1;
                 pool.own_weight(index)
@@ -460,7 +460,7 @@ impl Group {
             servers.sort_by_cached_key(|it| {
                 let is_free = it.address().is_none();
                 let health = lock(&it.health);
-                is_free.then(|| (health.is_set_aside(), health.changed()))
+                is_free.then(|| (health.has_forced_admin_state(), health.changed()))
             });
         }
         let staying = servers.len();
@@ -519,7 +519,7 @@ impl Group {
                 let was_emptied =
                     server.checks.has_zero_srv_weight.swap(weight == 0, Ordering::Relaxed);
                 // A rejected weight still clears a 0 set by a record, but not one set by an operator or an agent.
-                if pool.takes_weight(weight, configured_weight) {
+                if pool.accepts_weight(weight, configured_weight) {
                     pool.set_weight(pool_index, weight);
                 } else if was_emptied {
                     pool.set_weight(pool_index, configured_weight);
@@ -545,7 +545,7 @@ impl Group {
         release();
         if is_first {
             // The check that follows a reload may have gone to the former address.
-            lock(&server.health).repeat_chance();
+            lock(&server.health).renew_fast_rise();
             server.checks.check_soon.notify_one();
         }
         if old.is_none() {

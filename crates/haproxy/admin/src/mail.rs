@@ -104,7 +104,7 @@ impl Email {
 
     fn send(&self, mailer: SocketAddr) -> io::Result<()> {
         let socket = self.connect(mailer)?;
-        sys::closing::by_reset(&socket);
+        sys::closing::set_abortive(&socket);
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
         expect(&socket, "220")?;
@@ -129,7 +129,7 @@ impl Email {
         }
         command("DATA\r\n", "354")?;
         command(&self.content(clock::date(clock::now())), "250")?;
-        sys::closing::in_order(&socket);
+        sys::closing::set_graceful(&socket);
         command("QUIT\r\n", "221")
     }
 

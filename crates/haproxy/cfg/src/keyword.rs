@@ -505,7 +505,7 @@ pub(crate) fn similar_name<'a>(
     word: &Word,
     known: impl IntoIterator<Item = &'a str>,
 ) -> Finding {
-    similar(message, word, known).unsure().naming(&word.text)
+    similar(message, word, known).needs_review().naming(&word.text)
 }
 
 /// `'a', 'b' and 'c'`

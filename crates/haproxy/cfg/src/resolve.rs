@@ -14,7 +14,7 @@ use findings::meant;
 use findings::source::Span;
 use proxy_select::stick::KeyType;
 use sample::pattern::file::{self, Layout};
-use sample::{Expression, Files as _, Format, Makes, Mention, Type, raw};
+use sample::{Expression, Files as _, Format, FormatTarget, Mention, Type, raw};
 
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::files::side_files::MAX_PER_KIND;
@@ -270,7 +270,7 @@ fn resolve_proxy(
     }
     if let (Some(format), header) = std::mem::take(&mut draft.unique_id) {
         draft.proxy.unique_id =
-            log_format_of(context, &format, Makes::Id).map(|format| (Arc::new(format), header));
+            log_format_of(context, &format, FormatTarget::Id).map(|format| (Arc::new(format), header));
     }
     if draft.proxy.options.log_early && !std::mem::take(&mut draft.proxy.logs.steps).is_empty() {
         context.warn_no_effect("log-steps with option logasap", span);
@@ -299,7 +299,7 @@ fn resolve_proxy(
                 "'cookie … dynamic' of backend '{name}' has no effect without 'dynamic-cookie-key'"
             );
             let at = draft.proxy.spans.cookie.unwrap_or(span);
-            let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unnoticed();
+            let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unreported();
             context.findings.push(finding.help("the runtime API can set one"));
         }
         // Without a key, no server has a cookie until `set dynamic-cookie-key` sets one.
@@ -489,7 +489,7 @@ fn resolve_udp(proxy: &mut Proxy, global_maxconn: Option<u32>, context: &mut Con
     }
     for server in &mut proxy.servers {
         // Otherwise a client that keeps sending would stay on a failed server forever.
-        Arc::make_mut(server).shut_when_down = true;
+        Arc::make_mut(server).shutdown_sessions_when_down = true;
         let unix = matches!(server.address.host, Host::Unix(_) | Host::Abstract(_));
         let traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic);
         if unix || traffic || server.send_proxy.is_some() || server.socks4.is_some() {
@@ -740,7 +740,7 @@ fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
 }
 
 /// Compiles a log format.
-fn log_format_of(context: &mut Context<'_>, word: &Word, makes: Makes) -> Option<Format> {
+fn log_format_of(context: &mut Context<'_>, word: &Word, makes: FormatTarget) -> Option<Format> {
     let format = context.log_format(word, makes);
     context.ok_or_report(format)
 }
@@ -763,9 +763,9 @@ fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
         *length = config.global.tune.captured_cookie.min(*length);
     }
     proxy.logs.error_format =
-        draft.error_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+        draft.error_log.take().and_then(|word| log_format_of(context, &word, FormatTarget::Line));
     proxy.logs.structured =
-        draft.structured_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
+        draft.structured_log.take().and_then(|word| log_format_of(context, &word, FormatTarget::Line));
     let Some((format, span)) = draft.log.take() else { return };
     let word = |text: &str| Word::synthetic(text, span);
     let format = match format {
@@ -786,7 +786,7 @@ fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
         LogFormat::TcpClf => word(small_sections::TCP_CLF_LOG),
         LogFormat::Text(word) => word,
     };
-    proxy.logs.format = log_format_of(context, &format, Makes::Line);
+    proxy.logs.format = log_format_of(context, &format, FormatTarget::Line);
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
         warn(context, Consistency::NoLog, span, message);
@@ -1098,7 +1098,7 @@ pub(crate) fn check_mentions(context: &mut Context<'_>, names: &Names<'_>) {
                 context.findings.push(no_effect(name, span).help(*reason));
                 continue;
             }
-            Mention::ForgottenMethod(criterion) => {
+            Mention::IgnoredMethod(criterion) => {
                 let message = format!(
                     "'{criterion}' uses the match method in its name; after a converter, \
                      HAProxy compares the whole string unless '-m' specifies the method"

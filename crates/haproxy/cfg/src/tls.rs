@@ -542,7 +542,7 @@ pub(crate) fn certificate(
         pem = rest.into_bytes();
     }
     context.findings.extend(validity_warning(context, word, path, &pem));
-    context.issuers.extend(context.extras.skipped(&pem));
+    context.issuers.extend(context.extras.skipped_issuers(&pem));
     let loaded =
         Certificate::new(path.to_owned(), file, context.extras.complete(pem).into(), word.span);
     Ok(vec![Certificate { names: names.to_vec(), ..loaded }])

@@ -211,7 +211,7 @@ impl Version {
 
     /// The release followed by Standfast's own version. Tools compare the first numbers.
     #[must_use]
-    pub fn with_own(self) -> String {
+    pub fn with_standfast_version(self) -> String {
         format!("{self}-standfast{}", env!("CARGO_PKG_VERSION"))
     }
 

@@ -103,7 +103,7 @@ impl Generation {
         proxy_io::profile::set_enabled(global.profile_tasks);
         self.set_variables(&global.variables);
         // A chunk-size line must not displace data that rules wait for.
-        proxy_io::buffer::set_min_capacity(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
+        proxy_io::buffer::set_min_capacity(global.tune.buffer + http::h1::MAX_CHUNK_LINE);
         http::h1::allow_trailers(global.tune.buffer);
     }
 
@@ -356,13 +356,13 @@ fn proxy_state(
             (known.unwrap_or_else(|| member(&server)), server, index)
         });
         let members: Vec<_> = members.collect();
-        pool.renew(settings, edit.old.clone(), members);
+        pool.replace_servers(settings, edit.old.clone(), members);
         drop(pool);
         old.serve_queue();
         (Arc::clone(&old.pool), Arc::clone(&old.waiters))
     } else {
         let members = offered.map(|(server, weight, _)| {
-            let is_allowed = settings.takes_weight(weight, server.config.weight);
+            let is_allowed = settings.accepts_weight(weight, server.config.weight);
             let weight = if is_allowed { weight.min(256) } else { server.config.weight };
             (Member { weight, ..member(&server) }, server)
         });

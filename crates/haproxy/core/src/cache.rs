@@ -97,7 +97,7 @@ impl Object {
     fn size(&self) -> usize {
         let headers: usize = self
             .head
-            .fields()
+            .headers()
             .map(|(name, value)| HEADER_OVERHEAD + name.len() + value.len())
             .sum();
         OBJECT_OVERHEAD + self.head.reason().len() + headers + self.body.len()

@@ -461,8 +461,8 @@ impl Transaction {
 
     /// Returns the request's buffers to the thread's pools.
     pub fn recycle_buffers(&mut self) {
-        std::mem::take(&mut self.request).give_back();
-        std::mem::take(&mut self.response).give_back();
+        std::mem::take(&mut self.request).recycle();
+        std::mem::take(&mut self.response).recycle();
         drop(self.record.request_line.take().map(Text::from));
     }
 

@@ -99,12 +99,12 @@ impl fmt::Debug for State {
 
 /// A Lua value that the proxy stores on behalf of a script.
 #[derive(Debug)]
-pub struct Kept {
+pub struct StoredValue {
     value: Value,
     dropped: Dropped,
 }
 
-impl Kept {
+impl StoredValue {
     /// Whether the value belongs to the interpreter that owns this list.
     fn belongs_to(&self, dropped: &Dropped) -> bool {
         Arc::ptr_eq(&self.dropped, dropped)
@@ -116,7 +116,7 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for StoredValue {
     fn drop(&mut self) {
         if !self.value.is_nil() {
             lock(&self.dropped).push(std::mem::take(&mut self.value));
@@ -204,7 +204,7 @@ impl Scripts {
         Ok(Filter { name: Arc::clone(&known.name), number })
     }
 
-    /// Starts a filter for a stream. The first [`Run::go`] passes its number, and whether the stream is HTTP. Each
+    /// Starts a filter for a stream. The first [`Run::step`] passes its number, and whether the stream is HTTP. Each
     /// later one passes the next event.
     pub fn filter(&self, filter: &Filter, thread: u32) -> Option<Run> {
         self.prepare(Kind::Filter, &filter.name, thread)
@@ -240,9 +240,9 @@ impl Scripts {
         runs
     }
 
-    /// Starts a function on a thread, counted from 0. Fetches and converters cannot wait. The first [`Run::go`] passes
+    /// Starts a function on a thread, counted from 0. Fetches and converters cannot wait. The first [`Run::step`] passes
     /// its arguments.
-    pub fn begin(&self, kind: Kind, name: &str, thread: u32) -> Option<Run> {
+    pub fn start(&self, kind: Kind, name: &str, thread: u32) -> Option<Run> {
         if bridge::is_running() {
             // A script evaluates an expression that calls another script, which would deadlock.
             return None;
@@ -281,7 +281,7 @@ impl Scripts {
     }
 
     /// Whether an action, a service or a command is in progress. It may be waiting for a task.
-    pub fn are_called(&self) -> bool {
+    pub fn has_active_calls(&self) -> bool {
         Arc::strong_count(&self.calls) > 1
     }
 
@@ -383,8 +383,8 @@ impl State {
         drop(dropped);
     }
 
-    fn keep(&self, thread: Thread) -> Kept {
-        Kept { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) }
+    fn keep(&self, thread: Thread) -> StoredValue {
+        StoredValue { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) }
     }
 
     /// Calls `run` inside the interpreter, with `host` serving the script's calls.
@@ -479,7 +479,7 @@ impl State {
                     all.push(Function {
                         kind,
                         name: name.into(),
-                        places: info.raw_get("contexts")?,
+                        contexts: info.raw_get("contexts")?,
                         arguments: info.raw_get("arguments")?,
                         usage: info.raw_get("usage")?,
                         shared,

@@ -31,10 +31,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use datum::{Datum, Handle, Headers};
-pub use engine::{Driven, Kept, Run, Scripts};
+pub use engine::{Driven, StoredValue, Run, Scripts};
 
 /// Whether the program was built with the interpreter.
-pub const IS_THERE: bool = cfg!(feature = "engine");
+pub const IS_AVAILABLE: bool = cfg!(feature = "engine");
 /// Part of the [`Step::Failed`] message for a C module that HAProxy would have loaded.
 pub const ONLY_IN_C: &str = "is there, but modules in C are not supported";
 
@@ -52,7 +52,7 @@ pub trait Host {
 }
 
 /// Writes a script's message to standard error, before logging is set up. `level` is a syslog severity.
-pub fn say(level: i64, text: &str) {
+pub fn log_message(level: i64, text: &str) {
     match level {
         ..=3 => log::error!("{text}"),
         4 => log::warn!("{text}"),
@@ -94,7 +94,7 @@ pub struct Function {
     /// Its name, without `lua.`. An action has its rule set as a prefix (`http-req name`); a command is its keywords.
     pub name: Arc<str>,
     /// The rule sets of an action (`tcp-req`, `http-req`, …), or the mode of a service (`tcp`, `http`).
-    pub places: Vec<String>,
+    pub contexts: Vec<String>,
     /// How many arguments an action takes.
     pub arguments: usize,
     /// The help text of a command.

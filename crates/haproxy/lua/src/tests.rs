@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Datum, Headers, Host, Kept, Kind, Run, Scripts, Settings, Step};
+use super::{Datum, Headers, Host, StoredValue, Kind, Run, Scripts, Settings, Step};
 
 /// A mock host that echoes some calls, and provides a few modules.
 struct Echo;
@@ -51,11 +51,11 @@ fn a_module_is_read_as_a_text_file() {
 /// Runs an action to completion. Each wait returns its own arguments immediately.
 fn run(scripts: &Scripts, name: &str) -> (Step, usize) {
     let name = &format!("http-req {name}");
-    let mut run: Run = scripts.begin(Kind::Action, name, 0).unwrap();
-    let mut private: Option<Kept> = None;
+    let mut run: Run = scripts.start(Kind::Action, name, 0).unwrap();
+    let mut private: Option<StoredValue> = None;
     let mut inputs = vec![true.into()];
     for steps in 0.. {
-        inputs = match run.go(&mut Echo, &mut private, inputs) {
+        inputs = match run.step(&mut Echo, &mut private, inputs) {
             Step::Wait(_, args) => args,
             Step::Yield => Vec::new(),
             step => return (step, steps),
@@ -136,8 +136,8 @@ fn modules_come_from_the_host_and_each_thread_has_its_own_globals() {
     scripts.load(false, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     scripts.initialize(2, &mut Echo).unwrap();
     let count = |thread| {
-        let mut run = scripts.begin(Kind::Action, "http-req count", thread).unwrap();
-        run.go(&mut Echo, &mut None, vec![true.into()])
+        let mut run = scripts.start(Kind::Action, "http-req count", thread).unwrap();
+        run.step(&mut Echo, &mut None, vec![true.into()])
     };
     assert_eq!(count(0), Step::Done(vec!["found11".into()]));
     assert_eq!(count(0), Step::Done(vec!["found21".into()]));
@@ -204,8 +204,8 @@ fn get_priv_returns_the_value_of_set_priv() {
     );
     let mut private = None;
     for expected in 1..4 {
-        let mut run = scripts.begin(Kind::Action, "http-req keep", 0).unwrap();
-        let step = run.go(&mut Echo, &mut private, vec![true.into()]);
+        let mut run = scripts.start(Kind::Action, "http-req keep", 0).unwrap();
+        let step = run.step(&mut Echo, &mut private, vec![true.into()]);
         assert_eq!(step, Step::Done(vec![Datum::Int(expected)]));
     }
 }
@@ -343,7 +343,7 @@ fn a_filter_lives_as_long_as_its_stream() {
     assert!(scripts.configure("other", &[], &mut Echo).is_err());
     for _ in 0..3 {
         let mut run = scripts.filter(&filter, 0).unwrap();
-        let mut send = |args: Vec<Datum>| match run.go(&mut Echo, &mut None, args) {
+        let mut send = |args: Vec<Datum>| match run.step(&mut Echo, &mut None, args) {
             Step::Wait(what, values) if what == "event" => values,
             step => panic!("{step:?}"),
         };
@@ -363,9 +363,9 @@ fn partly_built_proxy_list_is_not_visible_to_other_scripts() {
     for steps in 1.. {
         let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
         scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
-        let mut first = scripts.begin(Kind::Action, "http-req finds", 0).unwrap();
+        let mut first = scripts.start(Kind::Action, "http-req finds", 0).unwrap();
         let mut inputs = vec![true.into()];
-        let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut inputs));
+        let mut step = || first.step(&mut Echo, &mut None, std::mem::take(&mut inputs));
         if !(0..steps).all(|_| step() == Step::Yield) {
             return;
         }
@@ -479,8 +479,8 @@ fn a_value_that_is_too_large_to_copy_is_an_error() {
         core.register_fetches('done', function() core.done(strings) end)";
     scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     assert_eq!(run(&scripts, "caught").0, Step::Done(vec![Datum::Int(8 << 20)]));
-    let mut fetch = scripts.begin(Kind::Fetch, "done", 0).unwrap();
-    for step in [run(&scripts, "returned").0, fetch.go(&mut Echo, &mut None, vec![true.into()])] {
+    let mut fetch = scripts.start(Kind::Fetch, "done", 0).unwrap();
+    for step in [run(&scripts, "returned").0, fetch.step(&mut Echo, &mut None, vec![true.into()])] {
         assert!(matches!(step, Step::Failed(why) if why.contains("too large to pass")));
     }
 }

@@ -146,7 +146,7 @@ pub(super) fn confine(options: &Options, config: &Config) -> Result<u32, String>
         format!("[haproxy.main()] Cannot set uid {uid}, gid {gid}: {error}")
     })?;
     if !global.wants_setuid
-        && let Err(error) = caps::gain_no_more()
+        && let Err(error) = caps::set_no_new_privs()
     {
         log::warn!("programs that the proxy starts can still gain privileges: {error}");
     }
@@ -175,7 +175,7 @@ fn become_user(config: &Config) -> io::Result<()> {
     let kept: Vec<_> =
         configured.chain(config.needs_net_admin.then_some(Capability::NetAdmin)).collect();
     match leaves_root && !kept.is_empty() {
-        true => caps::keep_through(&kept, change)?,
+        true => caps::keep_across_user_change(&kept, change)?,
         false => change()?,
     }
     if config.needs_net_admin && !may_administer_network() {

@@ -65,7 +65,7 @@ pub(super) fn version(format: VersionFormat) -> String {
     match format {
         VersionFormat::Banner => banner(version),
         VersionFormat::Build => banner(version) + &build_options(),
-        VersionFormat::Full => version.with_own() + "\n",
+        VersionFormat::Full => version.with_standfast_version() + "\n",
         VersionFormat::Release => format!("{version}\n"),
         VersionFormat::Branch => version.branch() + "\n",
     }
@@ -76,7 +76,7 @@ fn banner(version: Version) -> String {
         "HAProxy version {} 2026/12/17 - Standfast {}, replacing HAProxy\n\
          Status: this is not HAProxy; it is a replacement that reads haproxy.cfg.\n\
          Running on: {}\n",
-        version.with_own(),
+        version.with_standfast_version(),
         env!("CARGO_PKG_VERSION"),
         uname(),
     )

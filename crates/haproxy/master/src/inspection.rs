@@ -180,7 +180,7 @@ impl Invocation {
         environment: &dyn Environment,
         shows_values: bool,
     ) -> Result<Config, String> {
-        sys::memory_limits::give_way();
+        sys::memory_limits::prefer_for_oom_kill();
         std::env::set_current_dir(&self.directory)
             .map_err(|error| format!("{}: {error}", self.directory.display()))?;
         let options = Options { directory: Some(self.directory.clone()), ..self.options.clone() };

@@ -93,7 +93,7 @@ impl ProxyJournal {
     fn load_webhooks(writer: &Journal, options: &Options) {
         let options = options.clone();
         // The journal's thread has too small a stack for reading a configuration.
-        writer.call_webhooks(move || {
+        writer.configure_webhooks(move || {
             let reader = std::thread::Builder::new().spawn(move || webhooks(&options))?;
             Ok(reader.join().ok().flatten())
         });
@@ -102,7 +102,7 @@ impl ProxyJournal {
     fn record(&mut self, severity: Severity, kind: &str, text: String, cause: Option<String>) {
         if let Some(writer) = &mut self.writer {
             let now = Timestamp::now();
-            writer.tell(Event { cause, ..event(now, severity, kind, text) }, 0);
+            writer.add_unnumbered(Event { cause, ..event(now, severity, kind, text) }, 0);
         }
     }
 
@@ -112,7 +112,7 @@ impl ProxyJournal {
             && let Ok((event, lost)) = serde_json::from_slice::<(Event, u64)>(text.as_bytes())
         {
             self.is_stopping |= event.kind == STOPPING;
-            writer.tell(event, lost);
+            writer.add_unnumbered(event, lost);
         }
     }
 
@@ -149,7 +149,7 @@ impl ProxyJournal {
             && !std::mem::replace(&mut self.is_stopping, true)
             && let Some(writer) = &mut self.writer
         {
-            writer.tell(event, 0);
+            writer.add_unnumbered(event, 0);
         }
     }
 

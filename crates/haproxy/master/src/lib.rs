@@ -130,7 +130,7 @@ fn read_and_report(options: &Options) -> Result<ManuallyDrop<loading::LoadedConf
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
     // `systemctl reload` and `docker exec` run this in the cgroup of the serving proxy.
-    sys::memory_limits::give_way();
+    sys::memory_limits::prefer_for_oom_kill();
     let Ok(loaded) = read_and_report(options) else { return 1 };
     loading::list_libraries(options);
     let warnings = if loaded.has_warnings { "Warnings were found.\n" } else { "" };

@@ -287,7 +287,7 @@ pub(super) fn run(
     master.apply_settings(&MasterSettings::of(&config), is_upgrade);
     // The configuration's maps and lists may take hundreds of megabytes.
     drop(config);
-    sys::memory::give_back();
+    sys::memory::release_unused();
     let status = master.run().unwrap_or_else(|error| {
         log::error!("[haproxy.main()] {error}");
         1
@@ -727,7 +727,7 @@ impl Master {
         self.journal.reload_refused(reason.to_owned());
         notify_reload_failed();
         master_cli::finish_reload(&self.cli_state, Err(reason));
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
 
     /// Handles the worker's report that it serves the latest configuration. `is_new`: it is the worker's first.
@@ -816,7 +816,7 @@ impl Master {
         if std::mem::take(&mut self.needs_refresh) {
             self.start_refresh();
         }
-        sys::memory::give_back();
+        sys::memory::release_unused();
         Ok(())
     }
 
@@ -1001,7 +1001,7 @@ impl Master {
             log::warn!("-S: {error}");
         }
         // Release the memory used for parsing: the worker now needs as much, in addition to its old configuration.
-        sys::memory::give_back();
+        sys::memory::release_unused();
         {
             let mut cli_state = master_cli::lock(&self.cli_state);
             let counts = &mut cli_state.reloads;
@@ -1083,7 +1083,7 @@ impl Master {
             drop(loaded);
             let before = self.generation.record.configuration(&self.options.files);
             self.journal.reload_sent(&self.options, &before, &generation.record);
-            sys::memory::give_back();
+            sys::memory::release_unused();
         }
         if let Some(worker) = self.worker.get_mut() {
             let now = self.events.now();
@@ -1348,7 +1348,7 @@ impl Master {
             self.send_refreshed_files(&record);
         }
         drop(record);
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
 
     /// The refresh thread's result, if it arrives within `timeout`.

@@ -137,7 +137,7 @@ fn measure(room: u64) -> io::Result<()> {
         None => load(&options, haproxy_cfg::System)?,
     };
     // A cgroup is charged for the output too.
-    sys::memory::give_back();
+    sys::memory::release_unused();
     let mut output = io::BufWriter::new(output);
     encode(&measured, &mut output)?;
     io::Write::flush(&mut output)

@@ -224,8 +224,8 @@ impl ServingProcess {
     /// Serves until stopped, then removes `tracking_socket`; returns the exit status.
     pub(super) fn run(mut self, tracking_socket: Option<TrackingSocket>) -> u8 {
         // Reading a configuration takes much more memory than running it.
-        sys::memory::give_back();
-        sys::memory::join_freed_pieces();
+        sys::memory::release_unused();
+        sys::memory::disable_fastbins();
         self.proxy.measure_memory();
         let exit = self.serve();
         self.proxy.flush();
@@ -348,7 +348,7 @@ impl ServingProcess {
     /// Frees earlier generations that are no longer in use.
     fn free_old_generations(&self) {
         if self.proxy.retire() {
-            sys::memory::give_back();
+            sys::memory::release_unused();
         }
     }
 
@@ -495,7 +495,7 @@ impl ServingProcess {
         // The next worker must not get the server states of the previous configuration.
         self.proxy.flush_states();
         self.send_to_master(message);
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
 
     fn send_to_master(&self, message: &[u8]) {

@@ -30,7 +30,7 @@ const BIND_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the proxy until it stops; returns the exit status.
 pub(super) fn run(mut options: Options) -> u8 {
-    sys::signals::put_off(&[Signal::Reload, Signal::DumpStats]);
+    sys::signals::defer(&[Signal::Reload, Signal::DumpStats]);
     // Drop stale pids, as from `-sf $(cat PIDFILE)` in a restarted container. Do so before starting threads or
     // children, which could reuse one of these pids.
     for old in [&mut options.finish, &mut options.terminate] {

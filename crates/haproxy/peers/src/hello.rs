@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The hello that the connecting peer sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Greeting {
+pub struct PeerHello {
     /// The minor protocol version. The major version is 2.
     pub minor: u32,
     /// The name of the receiving peer.
@@ -22,26 +22,26 @@ const MAX_LENGTH: usize = 2048;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The session is established.
-    Welcome,
+    Accepted,
     /// A session already exists.
-    Later,
+    TryAgain,
     /// The hello is malformed.
     Protocol,
     /// The version is not supported.
     Version,
     /// The hello is addressed to another peer name.
-    NotMe,
+    WrongName,
     /// The connecting peer is not configured.
     Unknown,
 }
 
 impl Status {
     const ALL: [(Self, u16); 6] = [
-        (Self::Welcome, 200),
-        (Self::Later, 300),
+        (Self::Accepted, 200),
+        (Self::TryAgain, 300),
         (Self::Protocol, 501),
         (Self::Version, 502),
-        (Self::NotMe, 503),
+        (Self::WrongName, 503),
         (Self::Unknown, 504),
     ];
 
@@ -65,11 +65,11 @@ impl Status {
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Welcome => "accepted",
-            Self::Later => "try again later",
+            Self::Accepted => "accepted",
+            Self::TryAgain => "try again later",
             Self::Protocol => "protocol error",
             Self::Version => "bad version",
-            Self::NotMe => "peer name mismatch: the receiving node has a different local peer name",
+            Self::WrongName => "peer name mismatch: the receiving node has a different local peer name",
             Self::Unknown => {
                 "unknown peer: the connecting node is not in the receiving node's peers section"
             }
@@ -77,7 +77,7 @@ impl fmt::Display for Status {
     }
 }
 
-impl Greeting {
+impl PeerHello {
     /// Parses a hello, and returns it with its length. `None`: it is incomplete.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl Greeting {
     }
 }
 
-impl fmt::Display for Greeting {
+impl fmt::Display for PeerHello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { minor, to, from, process } = self;
         write!(f, "HAProxyS 2.{minor}\n{to}\n{from} {process} 1\n")
@@ -121,19 +121,19 @@ mod tests {
     #[test]
     fn hello_round_trips() {
         let text = "HAProxyS 2.1\nA\nB 14540 1\n";
-        let (hello, length) = Greeting::read(text.as_bytes()).unwrap().unwrap();
+        let (hello, length) = PeerHello::read(text.as_bytes()).unwrap().unwrap();
         assert_eq!((hello.to_string().as_str(), length), (text, text.len()));
         assert_eq!((hello.minor, &*hello.to, &*hello.from), (1, "A", "B"));
-        assert_eq!(Greeting::read(&text.as_bytes()[..20]), Ok(None));
+        assert_eq!(PeerHello::read(&text.as_bytes()[..20]), Ok(None));
         for (text, status) in [
             ("GET / HTTP/1.1\r\n", Status::Protocol),
             ("HAProxyS 3.0\nA\nB 1 1\n", Status::Version),
             ("HAProxyS 2.1\nA\nB\n", Status::Protocol),
             ("HAProxyS 2.1\nA\r\r\nB 1 1\n", Status::Protocol),
         ] {
-            assert_eq!(Greeting::read(text.as_bytes()), Err(status), "{text}");
+            assert_eq!(PeerHello::read(text.as_bytes()), Err(status), "{text}");
         }
-        assert_eq!(Greeting::read(&b"HAProxyS ".repeat(300)), Err(Status::Protocol));
+        assert_eq!(PeerHello::read(&b"HAProxyS ".repeat(300)), Err(Status::Protocol));
     }
 
     #[test]

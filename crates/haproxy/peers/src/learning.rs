@@ -48,7 +48,7 @@ impl Learning {
 
     /// Replaces the list of peers after a reload. `indexes` has each peer's previous index.
     #[must_use]
-    pub fn among(mut self, indexes: impl Iterator<Item = Option<usize>>) -> Self {
+    pub fn with_peers(mut self, indexes: impl Iterator<Item = Option<usize>>) -> Self {
         self.peers = indexes.map(|at| at.map(|at| self.peers[at]).unwrap_or_default()).collect();
         if let State::Peer { asked, .. } | State::Isolated { asked } = &mut self.state {
             *asked = None;
@@ -58,7 +58,7 @@ impl Learning {
 
     /// Notes that local changes can no longer be sent. An isolated node then requests no resync, which would overwrite
     /// them with older copies.
-    pub fn lose_changes(&mut self) {
+    pub fn note_unsendable_changes(&mut self) {
         if matches!(self.state, State::Isolated { asked: None }) {
             self.state = State::Done;
         }
@@ -70,13 +70,13 @@ impl Learning {
     }
 
     /// Whether a resync is in progress or imminent. Local counts are not valid until it ends.
-    pub fn is_taught(&self) -> bool {
+    pub fn is_learning(&self) -> bool {
         matches!(self.state, State::Predecessor { .. } | State::Peer { asked: Some(_), .. })
     }
 
     /// Whether to request a resync from this peer now. `is_settled`: it has sent something in this session and has
     /// received our changes, which are newer than its copies.
-    pub fn asks(&mut self, peer: usize, is_settled: bool) -> bool {
+    pub fn should_request(&mut self, peer: usize, is_settled: bool) -> bool {
         let useful = self.peers.get(peer).is_some_and(|it| !it.is_exhausted);
         match &mut self.state {
             State::Peer { asked: asked @ None, .. } if useful => *asked = Some(peer),
@@ -87,7 +87,7 @@ impl Learning {
     }
 
     /// Notes that a peer has requested a resync, and so is new itself.
-    pub fn is_asked(&mut self, peer: usize) {
+    pub fn peer_requested(&mut self, peer: usize) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.has_requested = true;
             peer.is_exhausted |= self.state == State::Isolated { asked: None };
@@ -95,7 +95,7 @@ impl Learning {
     }
 
     /// Notes the end of the resync from the previous process.
-    pub fn succeeded(&mut self, complete: bool, now: Time) {
+    pub fn predecessor_finished(&mut self, complete: bool, now: Time) {
         match (&mut self.state, complete) {
             (State::Predecessor { .. }, false) => self.ask_peers(now),
             (_, true) => self.state = State::Done,
@@ -104,7 +104,7 @@ impl Learning {
     }
 
     /// Notes the end of the resync from a remote peer.
-    pub fn taught(&mut self, peer: usize, complete: bool, now: Time) {
+    pub fn peer_finished(&mut self, peer: usize, complete: bool, now: Time) {
         let asked = match self.state {
             State::Peer { asked, .. } | State::Isolated { asked } => asked,
             State::Predecessor { .. } | State::Done => None,
@@ -116,12 +116,12 @@ impl Learning {
             self.state = State::Done;
         } else {
             self.peers[peer].is_exhausted = true;
-            self.lost(peer, now);
+            self.peer_disconnected(peer, now);
         }
     }
 
     /// Notes that the session with a peer has ended, so that another peer may be asked.
-    pub fn lost(&mut self, peer: usize, now: Time) {
+    pub fn peer_disconnected(&mut self, peer: usize, now: Time) {
         match &mut self.state {
             State::Peer { asked, until } if *asked == Some(peer) => {
                 (*asked, *until) = (None, now + RESYNC_TIMEOUT);
@@ -169,73 +169,73 @@ mod tests {
     #[test]
     fn new_process_waits_for_its_predecessor() {
         let mut learning = Learning::new(2, true, at(0));
-        assert!(!learning.asks(0, true) && !learning.is_complete());
-        assert!(learning.is_taught());
-        learning.succeeded(true, at(1));
-        assert!(!learning.asks(0, true) && learning.is_complete());
-        assert!(!learning.is_taught());
+        assert!(!learning.should_request(0, true) && !learning.is_complete());
+        assert!(learning.is_learning());
+        learning.predecessor_finished(true, at(1));
+        assert!(!learning.should_request(0, true) && learning.is_complete());
+        assert!(!learning.is_learning());
 
         let mut learning = Learning::new(2, true, at(0));
-        learning.succeeded(false, at(1));
-        assert!(learning.asks(1, false), "the predecessor's resync was partial");
+        learning.predecessor_finished(false, at(1));
+        assert!(learning.should_request(1, false), "the predecessor's resync was partial");
 
         let mut learning = Learning::new(2, true, at(0));
         assert_eq!(learning.poll_timeout(), Some(at(5)));
         learning.handle_timeout(at(4));
-        assert!(!learning.asks(0, true));
+        assert!(!learning.should_request(0, true));
         learning.handle_timeout(at(5));
-        assert!(learning.asks(0, false));
+        assert!(learning.should_request(0, false));
     }
 
     #[test]
     fn peers_are_asked_one_at_a_time() {
         let mut learning = Learning::new(3, false, at(0));
-        assert!(!learning.is_taught(), "no peer may ever connect");
-        assert!(learning.asks(1, false) && !learning.asks(0, false) && learning.is_taught());
-        learning.taught(0, true, at(1));
+        assert!(!learning.is_learning(), "no peer may ever connect");
+        assert!(learning.should_request(1, false) && !learning.should_request(0, false) && learning.is_learning());
+        learning.peer_finished(0, true, at(1));
         assert!(!learning.is_complete(), "that peer was not asked");
-        learning.taught(1, false, at(1));
-        assert!(!learning.asks(1, true) && learning.asks(2, false));
-        learning.lost(2, at(2));
-        assert!(learning.asks(0, false));
-        learning.taught(0, true, at(3));
-        assert!(learning.is_complete() && !learning.asks(2, true));
+        learning.peer_finished(1, false, at(1));
+        assert!(!learning.should_request(1, true) && learning.should_request(2, false));
+        learning.peer_disconnected(2, at(2));
+        assert!(learning.should_request(0, false));
+        learning.peer_finished(0, true, at(3));
+        assert!(learning.is_complete() && !learning.should_request(2, true));
     }
 
     #[test]
     fn peer_that_was_reloading_is_asked_again() {
         let mut learning = Learning::new(2, false, at(0));
-        learning.is_asked(1);
+        learning.peer_requested(1);
         for peer in [0, 1] {
-            assert!(learning.asks(peer, true));
-            learning.taught(peer, false, at(0));
+            assert!(learning.should_request(peer, true));
+            learning.peer_finished(peer, false, at(0));
         }
-        assert!(!learning.asks(0, true));
+        assert!(!learning.should_request(0, true));
         learning.handle_timeout(at(5));
-        assert!(!learning.asks(1, true), "it is new itself");
-        assert!(learning.asks(0, true));
-        learning.taught(0, false, at(5));
+        assert!(!learning.should_request(1, true), "it is new itself");
+        assert!(learning.should_request(0, true));
+        learning.peer_finished(0, false, at(5));
         learning.handle_timeout(at(10));
-        assert!(!learning.asks(0, true));
+        assert!(!learning.should_request(0, true));
     }
 
     #[test]
     fn peer_that_learned_from_us_is_not_asked_after_a_reload() {
         let mut learning = Learning::new(1, false, at(0));
         learning.handle_timeout(at(5));
-        learning.is_asked(0);
-        let mut learning = learning.among([None, Some(0)].into_iter());
-        assert!(!learning.asks(1, true) && learning.asks(0, true));
+        learning.peer_requested(0);
+        let mut learning = learning.with_peers([None, Some(0)].into_iter());
+        assert!(!learning.should_request(1, true) && learning.should_request(0, true));
     }
 
     #[test]
     fn isolated_node_with_unsendable_changes_requests_no_resync() {
         let mut learning = Learning::new(1, false, at(0));
-        learning.lose_changes();
-        assert!(learning.clone().asks(0, false), "it has only just started");
+        learning.note_unsendable_changes();
+        assert!(learning.clone().should_request(0, false), "it has only just started");
         learning.handle_timeout(at(5));
-        learning.lose_changes();
-        assert!(!learning.asks(0, true) && learning.is_complete());
+        learning.note_unsendable_changes();
+        assert!(!learning.should_request(0, true) && learning.is_complete());
     }
 
     #[test]
@@ -243,10 +243,10 @@ mod tests {
         let mut learning = Learning::new(2, false, at(0));
         learning.handle_timeout(at(5));
         assert!(learning.is_complete() && learning.poll_timeout().is_none());
-        assert!(!learning.asks(0, false));
-        learning.is_asked(0);
-        assert!(!learning.asks(0, true) && learning.asks(1, true));
-        learning.taught(1, true, at(9));
-        assert!(!learning.asks(0, true));
+        assert!(!learning.should_request(0, false));
+        learning.peer_requested(0);
+        assert!(!learning.should_request(0, true) && learning.should_request(1, true));
+        learning.peer_finished(1, true, at(9));
+        assert!(!learning.should_request(0, true));
     }
 }

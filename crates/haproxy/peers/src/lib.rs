@@ -31,7 +31,7 @@ mod message;
 mod names;
 mod session;
 
-pub use hello::{Greeting, Status};
+pub use hello::{PeerHello, Status};
 pub use learning::Learning;
 pub use session::{Event, Position, Session, Shared};
 
@@ -46,8 +46,8 @@ pub enum Fault {
     TooLong,
     /// The peer sent an error message.
     #[error("the peer reported a protocol error")]
-    Refused,
+    Reported,
     /// The peer neither sent anything nor read from a full resync in time.
     #[error("the peer timed out")]
-    Silent,
+    Timeout,
 }

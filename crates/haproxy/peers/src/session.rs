@@ -55,7 +55,7 @@ pub struct Position {
     pub sent: u64,
     /// The peer's ID for the table, its last update ID, and its bit mask of data types; 0: it has not defined the
     /// table.
-    pub theirs: (u32, u32, u64),
+    pub remote: (u32, u32, u64),
     /// The peer's updates up to this ID were applied in an earlier session: see [`Self::renewed`].
     pub known: Option<u32>,
 }
@@ -65,7 +65,7 @@ impl Position {
     /// its unacknowledged updates, and our counters may have advanced since.
     #[must_use]
     pub fn renewed(self) -> Self {
-        let last = (self.theirs.1 > 0).then_some(self.theirs.1);
+        let last = (self.remote.1 > 0).then_some(self.remote.1);
         Self { known: self.known.max(last), ..self }
     }
 }
@@ -74,11 +74,11 @@ impl Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The peer has requested a full resync, which is now being sent.
-    Asked,
+    ResyncRequested,
     /// The peer's resync has ended or timed out. `true`: the peer is fully synchronized.
-    Taught(bool),
+    ResyncFinished(bool),
     /// The peer has confirmed our resync.
-    Learned,
+    ResyncConfirmed,
 }
 
 /// The protocol state of one established connection.
@@ -106,7 +106,7 @@ pub struct Session {
     is_learning: bool,
     /// When the resync was requested, or when the last entry arrived.
     progress: Time,
-    /// See [`Self::hold_back`].
+    /// See [`Self::pause_changes`].
     is_paused: bool,
     /// See [`Self::has_caught_up`].
     has_caught_up: bool,
@@ -147,7 +147,7 @@ impl Session {
         let positions = (0..tables.len()).map(|index| {
             let Position { confirmed, known, .. } =
                 positions.get(index).copied().unwrap_or_default();
-            Position { confirmed, sent: confirmed, theirs: (0, 0, 0), known }
+            Position { confirmed, sent: confirmed, remote: (0, 0, 0), known }
         });
         Self {
             positions: positions.collect(),
@@ -179,14 +179,14 @@ impl Session {
 
     /// Requests a full resync. No changes are sent until it ends: our counts start at zero, and the peer would treat
     /// them as newer than its own.
-    pub fn ask(&mut self) {
+    pub fn request_resync(&mut self) {
         (self.request_pending, self.is_learning) = (true, true);
         // A resync reuses old update numbers.
         self.positions.iter_mut().for_each(|position| position.known = None);
     }
 
     /// Pauses or resumes the sending of changes, while a resync from another source is pending.
-    pub fn hold_back(&mut self, is_paused: bool) {
+    pub fn pause_changes(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
     }
 
@@ -207,7 +207,7 @@ impl Session {
     }
 
     /// Restores the [`Self::digests`] of the session whose positions were [renewed](Position::renewed).
-    pub fn recall(&mut self, digests: &[u64]) {
+    pub fn restore_digests(&mut self, digests: &[u64]) {
         self.digests = digests.to_vec();
     }
 
@@ -240,7 +240,7 @@ impl Session {
         // A listen-only peer may never respond to the request, and our changes are paused while we wait.
         if self.is_learning && !self.request_pending && now >= self.progress + TIMEOUT {
             self.is_learning = false;
-            self.events.push_back(Event::Taught(false));
+            self.events.push_back(Event::ResyncFinished(false));
         }
         Ok(())
     }
@@ -249,13 +249,13 @@ impl Session {
         match message {
             Message::ResyncRequest => {
                 self.teach();
-                self.events.push_back(Event::Asked);
+                self.events.push_back(Event::ResyncRequested);
             }
             Message::Finished | Message::Partial => {
                 self.tables.iter().for_each(|shared| shared.table.sort_by_expiry());
                 self.is_learning = false;
                 self.confirms += 1;
-                self.events.push_back(Event::Taught(message == Message::Finished));
+                self.events.push_back(Event::ResyncFinished(message == Message::Finished));
             }
             Message::Confirm => {
                 if let Teaching::Waiting(last) = &self.teaching {
@@ -268,7 +268,7 @@ impl Session {
                         }
                     }
                     self.teaching = Teaching::No;
-                    self.events.push_back(Event::Learned);
+                    self.events.push_back(Event::ResyncConfirmed);
                 }
             }
             Message::Heartbeat => self.heartbeats.1 += 1,
@@ -287,7 +287,7 @@ impl Session {
                 let table = reader.number()?;
                 self.acknowledged(table, reader.read_u32()?);
             }
-            Message::Error => return Err(Fault::Refused),
+            Message::Error => return Err(Fault::Reported),
             Message::Unknown => {}
         }
         Ok(())
@@ -306,7 +306,7 @@ impl Session {
         let before = self.theirs.remove(&number).filter(|before| before.table == table);
         let (last, acknowledged) = before.map_or((0, None), |it| (it.last, it.acknowledged));
         if let Some(at) = table {
-            self.positions[at].theirs = (number, last, bits);
+            self.positions[at].remote = (number, last, bits);
         }
         self.theirs.insert(number, RemoteTable { table, key, fields, last, acknowledged });
         self.current_remote = Some(number);
@@ -342,7 +342,7 @@ impl Session {
         let key = entry::key(table.settings().kind, &mut reader)?;
         let values = entry::values(&theirs.fields, &mut self.received_names, &mut reader)?;
         let position = &mut self.positions[at];
-        position.theirs.1 = theirs.last;
+        position.remote.1 = theirs.last;
         let digest = || entry::digest(at, &key, &values);
         // A peer that we connected to sends no process ID. New data under an old number shows that it is a new process.
         position.known = position.known.filter(|known| {
@@ -444,7 +444,7 @@ impl Session {
         out: &mut Vec<u8>,
     ) -> Teaching {
         for table in table..self.tables.len() {
-            let entries = self.tables[table].table.copies(&mut index, BATCH, now);
+            let entries = self.tables[table].table.dump(&mut index, BATCH, now);
             if !entries.is_empty() {
                 self.switch_table(table, out);
                 // Each entry gets a new number. Up to 3.2, a busy HAProxy sends only acknowledgements meanwhile, and
@@ -530,7 +530,7 @@ impl Session {
     /// The peer has timed out.
     pub fn handle_timeout(&mut self, now: Time, out: &mut Vec<u8>) -> Result<(), Fault> {
         if now >= self.last_alive + TIMEOUT {
-            return Err(Fault::Silent);
+            return Err(Fault::Timeout);
         }
         self.write_heartbeat(now, out);
         Ok(())

@@ -10,7 +10,7 @@ use crate::condition::{Acl, Condition, Inner, Term, Test};
 use crate::convert::{self, json::PublicKeys};
 use crate::error::{Error, Result};
 use crate::expression::{Expression, Needs, Program};
-use crate::format::{Format, Makes};
+use crate::format::{Format, FormatTarget};
 use crate::pattern::file::{self, Layout};
 use crate::pattern::{Method, Net, Patterns, Reference, path_in};
 use crate::script;
@@ -77,7 +77,7 @@ pub enum Mention {
     /// A fetch whose value is constant or missing, with the reason.
     NoEffect(Arc<str>, &'static str),
     /// A criterion whose match method HAProxy ignores, because a converter follows: `path_beg,lower`.
-    ForgottenMethod(Arc<str>),
+    IgnoredMethod(Arc<str>),
     /// A criterion that needs patterns but has none.
     NoPattern(Arc<str>),
     /// A problem with a key that HAProxy accepts silently.
@@ -93,7 +93,7 @@ pub enum Mention {
     UnknownGroup(String),
 }
 
-/// The compiler for a whole configuration. Call [`Self::begin`] at the start of each proxy.
+/// The compiler for a whole configuration. Call [`Self::start_proxy`] at the start of each proxy.
 pub struct Compiler<'a> {
     pub(crate) files: &'a dyn Files,
     pub(crate) users: Vec<Arc<UserList>>,
@@ -203,13 +203,13 @@ impl<'a> Compiler<'a> {
     }
 
     /// Declares the script functions that expressions may call as `lua.name`.
-    pub fn know_scripts(&mut self, fetches: Vec<String>, converters: Vec<String>) {
+    pub fn declare_scripts(&mut self, fetches: Vec<String>, converters: Vec<String>) {
         self.scripts = script::Names { fetches, converters };
     }
 
     /// Starts a new proxy. The previous proxy's ACLs are dropped, and omitted table and backend names refer to this
     /// proxy. An empty name means `defaults`, where they refer to the proxy that runs the rule.
-    pub fn begin(&mut self, proxy: &str) {
+    pub fn start_proxy(&mut self, proxy: &str) {
         self.proxy = proxy.into();
         self.is_disabled = false;
         self.acls.clear();
@@ -295,7 +295,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles a log-format string for the given kind of output.
-    pub fn format(&mut self, text: &str, target: Makes) -> Result<Format> {
+    pub fn format(&mut self, text: &str, target: FormatTarget) -> Result<Format> {
         let format = Format::parse(text, target, &mut |text| {
             let parsed = self.parse(text, false)?;
             Ok((parsed.program.into(), parsed.end))
@@ -473,7 +473,7 @@ impl<'a> Compiler<'a> {
             }
         }
         if is_method_ignored {
-            self.mentions.push(Mention::ForgottenMethod((*criterion).into()));
+            self.mentions.push(Mention::IgnoredMethod((*criterion).into()));
         }
         let is_standard =
             |word: &&str| STANDARD_METHODS.iter().any(|it| it.eq_ignore_ascii_case(word));

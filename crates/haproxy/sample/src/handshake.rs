@@ -97,7 +97,7 @@ fn each_message(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 
 /// Reframes a TLS 1.2 server's first flight so that each message has its own records, of at most `max_length` bytes.
 /// Everything from the first non-handshake record on is unchanged: it may be encrypted.
-pub fn in_own_records(flight: &[u8], max_length: u16) -> Vec<u8> {
+pub fn split_into_records(flight: &[u8], max_length: u16) -> Vec<u8> {
     let clear = records(flight).take_while(|(kind, _)| *kind == HANDSHAKE);
     let (clear, rest) = flight.split_at(clear.last().map_or(0, |(_, content)| content.end));
     let all = messages(clear);
@@ -166,7 +166,7 @@ impl RawHello {
     }
 
     /// The maximum record size that the client requests (`max_fragment_length`, RFC 6066).
-    pub fn longest_record(&self) -> Option<u16> {
+    pub fn max_record_size(&self) -> Option<u16> {
         let [code @ 1..=4] = *self.extension(1)? else { return None };
         Some(256_u16 << code)
     }
@@ -188,7 +188,7 @@ impl ClientHello {
     }
 
     /// The offset of the low byte of this extension type in the hello that starts `messages`, which may be truncated.
-    pub fn place_of_kind(messages: &[u8], kind: u8) -> Option<usize> {
+    pub fn extension_offset(messages: &[u8], kind: u8) -> Option<usize> {
         let [1, a, b, c, ..] = *messages else { return None };
         let end = messages.len().min(4 + u32::from_be_bytes([0, a, b, c]) as usize);
         let mut rest = messages.get(4 + 34..end)?;
@@ -204,13 +204,13 @@ impl ClientHello {
         Some(end - rest.len() + 1)
     }
 
-    /// Like [`Self::place_of_kind`], as offsets in the client's stream, for its first hello and a second one.
-    pub fn places_of_kind(stream: &[u8], kind: u8) -> Vec<usize> {
+    /// Like [`Self::extension_offset`], as offsets in the client's stream, for its first hello and a second one.
+    pub fn extension_offsets(stream: &[u8], kind: u8) -> Vec<usize> {
         let parts = records(stream).filter(|(kind, _)| *kind == HANDSHAKE);
         let offsets: Vec<usize> = parts.flat_map(|(_, content)| content).collect();
         let all: Vec<u8> = offsets.iter().map(|at| stream[*at]).collect();
         let second = each_message(&all).next().map(|(_, first)| 4 + first.len());
-        let find = |start: usize| Some(offsets[start + Self::place_of_kind(&all[start..], kind)?]);
+        let find = |start: usize| Some(offsets[start + Self::extension_offset(&all[start..], kind)?]);
         std::iter::once(0).chain(second).filter_map(find).collect()
     }
 
@@ -240,7 +240,7 @@ impl ClientHello {
     }
 
     /// Truncates its lists to `max` bytes in total. Earlier lists take priority.
-    pub fn cut(&mut self, max: usize) {
+    pub fn truncate(&mut self, max: usize) {
         let mut left = max;
         for (list, unit) in [
             (&mut self.ciphers, 2),
@@ -319,11 +319,11 @@ mod tests {
         let parts: Vec<u8> = client().chunks(1).flat_map(record).collect();
         // With early data between two hellos.
         let stream = [&parts[..], &[23, 3, 3, 0, 1, 11], &record(&client())].concat();
-        let offsets = ClientHello::places_of_kind(&stream, 11);
+        let offsets = ClientHello::extension_offsets(&stream, 11);
         assert_eq!(offsets.iter().map(|at| stream[*at]).collect::<Vec<_>>(), [11, 11]);
         for end in 0..stream.len() {
             let arrived: Vec<_> = offsets.iter().copied().filter(|at| *at < end).collect();
-            assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), arrived, "{end}");
+            assert_eq!(ClientHello::extension_offsets(&stream[..end], 11), arrived, "{end}");
         }
     }
 
@@ -334,7 +334,7 @@ mod tests {
         let secret = [vec![20, 3, 3, 0, 1, 1], frame(&two)].concat();
         let flight = [frame(&two[..9]), frame(&two[9..]), secret.clone()].concat();
         let wanted = [frame(&two[..5]), frame(&two[5..7]), frame(&two[7..]), secret].concat();
-        assert_eq!(in_own_records(&flight, 5), wanted);
+        assert_eq!(split_into_records(&flight, 5), wanted);
     }
 
     #[test]
@@ -348,10 +348,10 @@ mod tests {
     fn client_hello_lists_are_truncated_to_the_limit() {
         let whole = ClientHello::read(&record(&client())).unwrap();
         let mut hello = whole.clone();
-        hello.cut(7);
+        hello.truncate(7);
         assert_eq!((hello.ciphers.len(), hello.extensions.len(), hello.groups.len()), (4, 2, 0));
         let mut hello = whole.clone();
-        hello.cut(100);
+        hello.truncate(100);
         assert_eq!(hello, whole);
     }
 

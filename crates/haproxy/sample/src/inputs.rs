@@ -19,11 +19,11 @@ use crate::path_forms::PathForm;
 use crate::pattern::TooManySteps;
 use crate::record::{Record, RuleError, UniqueId};
 use crate::value::Value;
-use crate::variables::{Conditions, Name, Room, Scope, Variables};
+use crate::variables::{Conditions, Name, SizeLimits, Scope, Variables};
 use crate::{JweAlgorithms, JwtCertificate, NoJwtCertificate};
 
 /// The built-in ring. The converter `debug` writes to it unless it names another sink.
-pub const USUAL_RING: &str = "buf0";
+pub const DEFAULT_RING: &str = "buf0";
 
 /// Everything that an expression can read. Parts that are not available at this point are `None`.
 #[derive(Clone, Copy)]
@@ -211,7 +211,7 @@ pub struct Overrides {
     /// What the request is waiting for (`waiting_entity`).
     pub waiting: Option<Waiting>,
     /// The size limits of the request body and the response body at the time that they were sent to SPOE agents.
-    pub body_rooms: [Option<usize>; 2],
+    pub body_limits: [Option<usize>; 2],
 }
 
 /// Bytes, and whether more may follow.
@@ -375,17 +375,17 @@ pub struct Verified {
     /// `ssl_c_err`: the first error of the leaf certificate.
     pub own: u32,
     /// `ssl_c_ca_err`: the first error of a CA certificate.
-    pub authority: u32,
+    pub ca: u32,
     /// `ssl_c_ca_err_depth`: the depth of that CA certificate.
     pub depth: u8,
     /// `ssl_c_verify`: the last error in the chain.
     pub last: u32,
     /// The last error belongs to a CA certificate.
-    pub is_last_above: bool,
+    pub is_last_from_ca: bool,
 }
 
 /// The CAs of `ca-file`.
-pub trait Authorities: fmt::Debug + Send + Sync {
+pub trait CaVerifier: fmt::Debug + Send + Sync {
     /// The name of the CA at which a client's chain ends, in DER.
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>>;
 
@@ -396,14 +396,14 @@ pub trait Authorities: fmt::Debug + Send + Sync {
 /// The CAs of one session. The root is looked up lazily and only once, because that verifies signatures.
 #[derive(Debug)]
 pub struct Trust {
-    authorities: Arc<dyn Authorities>,
+    authorities: Arc<dyn CaVerifier>,
     root: OnceLock<Option<Vec<u8>>>,
     /// The results of [`Tls::is_trusted_by`] for other CAs.
-    others: Mutex<Vec<(Weak<dyn Authorities>, bool)>>,
+    others: Mutex<Vec<(Weak<dyn CaVerifier>, bool)>>,
 }
 
 impl Trust {
-    pub fn new(authorities: Arc<dyn Authorities>) -> Self {
+    pub fn new(authorities: Arc<dyn CaVerifier>) -> Self {
         Self { authorities, root: OnceLock::new(), others: Mutex::default() }
     }
 }
@@ -417,7 +417,7 @@ impl Tls {
 
     /// Whether the client's certificate passes these CAs. Unless they verified it in the handshake, it must have no
     /// error at all: rules see only the errors of the handshake. Signatures are checked once for each session.
-    pub fn is_trusted_by(&self, cas: &Arc<dyn Authorities>) -> bool {
+    pub fn is_trusted_by(&self, cas: &Arc<dyn CaVerifier>) -> bool {
         let Some(trust) = &self.trust else { return false };
         if Arc::ptr_eq(&trust.authorities, cas) {
             return true;
@@ -481,7 +481,7 @@ pub struct TcpState {
     /// Selectively acknowledged segments.
     pub selective: u32,
     /// Retransmitted segments in flight.
-    pub sent_again: u32,
+    pub retransmitted: u32,
     /// Forward-acknowledged segments (`tcpi_fackets`).
     pub forward: u32,
     /// Segments that are presumed lost.
@@ -545,8 +545,8 @@ pub trait ProcessView {
         received
     }
     /// The size limits for variables.
-    fn room(&self) -> Room {
-        Room::default()
+    fn size_limits(&self) -> SizeLimits {
+        SizeLimits::default()
     }
     /// How the converters behave in the HAProxy version in effect.
     fn conversions(&self) -> Conversions {

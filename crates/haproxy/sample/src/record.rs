@@ -135,7 +135,7 @@ pub struct Record {
 
 impl Record {
     /// The header that carries this client's credentials.
-    pub fn login_field(&self) -> &'static [u8] {
+    pub fn authorization_header(&self) -> &'static [u8] {
         if self.to_proxy { b"proxy-authorization" } else { b"authorization" }
     }
 

@@ -72,7 +72,7 @@ impl Name {
 
 /// `tune.vars.…-max-size`: the byte limit of each scope, including narrower scopes. `None`: unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct SizeLimits {
     /// The session and the process together.
     pub global: Option<usize>,
     /// The process.
@@ -183,8 +183,8 @@ impl Variables {
     }
 
     /// Whether a value fits the size limits. Scopes are nested: a request counts towards its session.
-    pub fn has_room(&self, name: &Name, value: &Value<'_>, room: &Room) -> bool {
-        if *room == Room::default() {
+    pub fn has_room(&self, name: &Name, value: &Value<'_>, room: &SizeLimits) -> bool {
+        if *room == SizeLimits::default() {
             return true;
         }
         let depth = |scope: Scope| match scope {
@@ -280,7 +280,7 @@ mod tests {
         let name = |text: &str| Name::parse(text).unwrap();
         let text = |length: usize| Value::Text(vec![b'x'; length].into());
         let mut all = Variables::default();
-        let room = Room { transaction: Some(200), ..Room::default() };
+        let room = SizeLimits { transaction: Some(200), ..SizeLimits::default() };
         assert!(all.has_room(&name("txn.a"), &text(120), &room));
         assert!(!all.has_room(&name("txn.a"), &text(121), &room));
         all.set(&name("txn.a"), Value::Int(1));
@@ -288,6 +288,6 @@ mod tests {
         assert!(!all.has_room(&name("req.b"), &text(41), &room), "it is part of the transaction");
         assert!(all.has_room(&name("txn.a"), &text(120), &room), "it replaces the old value");
         assert!(all.has_room(&name("sess.b"), &text(1000), &room));
-        assert!(all.has_room(&name("txn.b"), &text(1000), &Room::default()));
+        assert!(all.has_room(&name("txn.b"), &text(1000), &SizeLimits::default()));
     }
 }

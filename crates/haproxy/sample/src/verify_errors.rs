@@ -24,7 +24,7 @@ const NAMES: &str = "\
     DANE_NO_MATCH EE_KEY_TOO_SMALL CA_KEY_TOO_SMALL CA_MD_TOO_WEAK INVALID_CALL";
 
 /// The number of a name such as `X509_V_ERR_CERT_HAS_EXPIRED`.
-pub fn verdict_number(name: &str) -> Option<u32> {
+pub fn verify_error_code(name: &str) -> Option<u32> {
     let name = name.strip_prefix(PREFIX)?;
     (1..).zip(NAMES.split(' ')).find(|(_, known)| *known == name).map(|(number, _)| number)
 }

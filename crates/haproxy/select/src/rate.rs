@@ -98,7 +98,7 @@ impl Rate {
     }
 
     /// Adopts the [`Self::parts`] of a peer.
-    pub fn follow(&self, [age, current, before]: [u32; 3], now: Time) {
+    pub fn set_parts(&self, [age, current, before]: [u32; 3], now: Time) {
         self.before.store(before, Relaxed);
         self.now.store(current, Relaxed);
         // Without events no period has started, and the age only reflects the peer's clock.
@@ -147,7 +147,7 @@ mod tests {
     fn empty_rate_from_peer_starts_with_first_event() {
         let (rate, second) = (Rate::default(), Duration::from_secs(1));
         let at = |seconds: u64| Time::from_millis(10_000 + 1000 * seconds);
-        rate.follow([15_000_u32.wrapping_neg(), 0, 0], at(0));
+        rate.set_parts([15_000_u32.wrapping_neg(), 0, 0], at(0));
         for now in 0..10 {
             rate.add(5, second, at(now));
         }

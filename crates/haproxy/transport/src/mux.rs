@@ -227,7 +227,7 @@ pub fn settings(tune: &Tune, role: Role) -> Settings {
         // Browsers send each cookie in its own header, so allow twice as many headers as in HTTP/1, like HAProxy.
         head: Limits {
             head: tune.buffer.saturating_sub(tune.rewrite),
-            fields: tune.max_headers * 2,
+            headers: tune.max_headers * 2,
         },
         connect: !tune.h2_no_websockets,
         widens_tunnels: false,
@@ -237,7 +237,7 @@ pub fn settings(tune: &Tune, role: Role) -> Settings {
 /// Takes the head of a server's response, in HTTP/1 form. `None`: the server has aborted.
 pub fn take_response(stream: &mut Stream, request: &Head, response: &mut Head) -> Option<Parsed> {
     let (head, mut parsed) = stream.take_head()?;
-    std::mem::replace(response, head).give_back();
+    std::mem::replace(response, head).recycle();
     let status = response.status();
     if stream.is_fastcgi() {
         // FastCGI responses have no version.

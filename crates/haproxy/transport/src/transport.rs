@@ -303,7 +303,7 @@ impl Transport {
     /// Makes the connection end with a reset when it is dropped, so that its port is free at once.
     pub fn reset_on_drop(&self) {
         if let Some(options) = self.options() {
-            sys::closing::by_reset(&*options);
+            sys::closing::set_abortive(&*options);
         }
     }
 

@@ -23,7 +23,7 @@ fn main() {
             &loaded.tree,
             &lowered.model,
             &loaded.sources,
-            &checks::Elsewhere,
+            &checks::NoEnvironment,
         ));
         let total = start.elapsed();
         render::sort(&mut found, &loaded.sources);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink::nftables::{Fate, Packet, RuleLocation, Ruleset, TCP, UDP};
+use netlink::nftables::{Disposition, Packet, RuleLocation, Ruleset, TCP, UDP};
 
 use crate::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use crate::model::{Family, Instance, Model};
@@ -15,16 +15,16 @@ const AH: u8 = 51;
 
 /// A firewall rule that drops adverts. `Display` describes it in one sentence, without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Barrier {
+pub struct FirewallDrop {
     /// The virtual routers whose adverts are dropped.
     pub instances: Vec<String>,
     pub interface: String,
     /// The adverts are outgoing.
-    pub leaves: bool,
+    pub is_outgoing: bool,
     /// The IP protocol number.
     pub protocol: u8,
     /// The rule or policy that drops them.
-    pub place: RuleLocation,
+    pub location: RuleLocation,
 }
 
 /// The adverts of a configuration, as the firewall of a machine sees them.
@@ -95,20 +95,20 @@ impl Adverts {
     }
 
     /// Finds the rules that drop the adverts regardless of the unknown bytes.
-    pub fn barriers(self, rules: &Ruleset) -> Vec<Barrier> {
-        let mut found: Vec<Barrier> = Vec::new();
+    pub fn drops(self, rules: &Ruleset) -> Vec<FirewallDrop> {
+        let mut found: Vec<FirewallDrop> = Vec::new();
         for advert in self.0 {
-            let Fate::Dropped(place) = advert.fate(rules) else { continue };
+            let Disposition::Dropped(place) = advert.fate(rules) else { continue };
             let AdvertPacket { instance, interface, leaves, protocol, .. } = advert;
-            let is_same = |it: &&mut Barrier| {
-                (&it.place, &it.interface, it.leaves, it.protocol)
+            let is_same = |it: &&mut FirewallDrop| {
+                (&it.location, &it.interface, it.is_outgoing, it.protocol)
                     == (&place, &interface, leaves, protocol)
             };
             match found.iter_mut().find(is_same) {
                 Some(known) => known.instances.push(instance),
                 None => {
                     let instances = vec![instance];
-                    found.push(Barrier { instances, interface, leaves, protocol, place });
+                    found.push(FirewallDrop { instances, interface, is_outgoing: leaves, protocol, location: place });
                 }
             }
         }
@@ -117,11 +117,11 @@ impl Adverts {
 }
 
 impl AdvertPacket {
-    fn fate(&self, rules: &Ruleset) -> Fate {
-        rules.fate(&Packet {
+    fn fate(&self, rules: &Ruleset) -> Disposition {
+        rules.evaluate(&Packet {
             family: self.family,
             interface: (&self.interface, self.index),
-            leaves: self.leaves,
+            is_outgoing: self.leaves,
             protocol: self.protocol,
             is_new: self.is_new,
             network: &self.network,
@@ -130,18 +130,18 @@ impl AdvertPacket {
     }
 }
 
-impl fmt::Display for Barrier {
+impl fmt::Display for FirewallDrop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let direction = if self.leaves { "outgoing" } else { "incoming" };
-        write!(f, "the firewall drops {direction} adverts on {}: {}", self.interface, self.place)
+        let direction = if self.is_outgoing { "outgoing" } else { "incoming" };
+        write!(f, "the firewall drops {direction} adverts on {}: {}", self.interface, self.location)
     }
 }
 
-impl Barrier {
+impl FirewallDrop {
     /// The effect on failover, as a clause that may follow a colon.
     #[must_use]
     pub fn consequence(&self) -> &'static str {
-        if self.leaves {
+        if self.is_outgoing {
             "no other node receives adverts from this one: when it is MASTER, another becomes MASTER too"
         } else {
             "this node receives no adverts, so it becomes MASTER even if another node is MASTER"
@@ -151,9 +151,9 @@ impl Barrier {
     /// The command that allows the adverts.
     #[must_use]
     pub fn remedy(&self) -> String {
-        let RuleLocation { family, table, chain, .. } = &self.place;
+        let RuleLocation { family, table, chain, .. } = &self.location;
         // firewalld rewrites its table on every reload, and may own it exclusively.
-        if table == "firewalld" && !self.leaves {
+        if table == "firewalld" && !self.is_outgoing {
             let zone = chain.strip_prefix("filter_IN_").map(|it| format!(" --zone={it}"));
             let zone = zone.unwrap_or_default();
             return firewalld(format!("{zone} --add-protocol={}", self.protocol).trim_start());
@@ -209,16 +209,16 @@ fn drops_new(
     (protocol, port): (u8, u16),
 ) -> Option<RuleLocation> {
     let [high, low] = port.to_be_bytes().map(Some);
-    let fate = rules.fate(&Packet {
+    let fate = rules.evaluate(&Packet {
         family,
         interface,
-        leaves: false,
+        is_outgoing: false,
         protocol,
         is_new: true,
         network: &header(family, (None, to), protocol),
         transport: &[None, None, high, low],
     });
-    if let Fate::Dropped(rule) = fate { Some(rule) } else { None }
+    if let Disposition::Dropped(rule) = fate { Some(rule) } else { None }
 }
 
 /// An IP header in which only the addresses and the protocol are known.
@@ -285,12 +285,12 @@ vrrp_instance WEB {
 
     #[test]
     fn remedy_uses_the_tool_that_owns_the_table() {
-        let barrier = |family, chain: &str| Barrier {
+        let barrier = |family, chain: &str| FirewallDrop {
             instances: vec!["WEB".into()],
             interface: "eth0".into(),
-            leaves: false,
+            is_outgoing: false,
             protocol: 112,
-            place: RuleLocation { family, table: "filter".into(), chain: chain.into(), rule: None },
+            location: RuleLocation { family, table: "filter".into(), chain: chain.into(), rule: None },
         };
         let nft = barrier("inet", "input");
         assert_eq!(
@@ -300,7 +300,7 @@ vrrp_instance WEB {
         assert_eq!(nft.remedy(), "nft insert rule inet filter input meta l4proto 112 accept");
         assert_eq!(barrier("ip", "INPUT").remedy(), "iptables -I INPUT -p 112 -j ACCEPT");
         let mut zone = barrier("inet", "filter_IN_public");
-        zone.place.table = "firewalld".into();
+        zone.location.table = "firewalld".into();
         assert_eq!(
             zone.remedy(),
             "firewall-cmd --zone=public --add-protocol=112 && firewall-cmd --permanent --zone=public --add-protocol=112"

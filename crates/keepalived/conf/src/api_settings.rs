@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Model, Outside, Secret};
+use crate::model::{Model, HostData, Secret};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ApiSettings {
@@ -76,7 +76,7 @@ impl ApiSettings {
 
     /// The same, with new answers about the machine.
     #[must_use]
-    pub fn with(mut self, known: &Outside) -> Self {
+    pub fn with(mut self, known: &HostData) -> Self {
         for token in &mut self.tokens {
             let is_revoked = known.revoked.contains(&token.file);
             token.secret = known.key(&token.file).ok().filter(|_| !is_revoked).cloned();

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each role gets only its [`Share`], without source locations. Both ends are the same program, so the format is
-//! unversioned. It consists of the host snapshot ([`Outside`]), the number of virtual servers, the model without
+//! unversioned. It consists of the host snapshot ([`HostData`]), the number of virtual servers, the model without
 //! them, and each virtual server, as length-prefixed postcard records.
 
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ use crate::model::balancer::VirtualServer;
 use crate::model::checker::CheckerKind;
 use crate::model::vrrp::Auth;
 use crate::model::webhook::Webhooks;
-use crate::model::{Model, Outside, Secret};
+use crate::model::{Model, HostData, Secret};
 
 /// The part of a model that a role receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Share {
     /// `global_defs`, the virtual servers and what their checks refer to.
     Balancer,
     /// Everything except secrets, for unprivileged roles.
-    Shown,
+    Redacted,
 }
 
 /// The bytes are not a valid encoded model.
@@ -63,7 +63,7 @@ fn write_model(model: &Model, share: Share, to: &mut dyn io::Write) -> io::Resul
     to.write_all(&length(servers.len())?)?;
     write_frame(to, &mut frame, &part(model, share))?;
     for server in servers {
-        if share == Share::Shown {
+        if share == Share::Redacted {
             write_frame(to, &mut frame, &server_without_secrets(server))?;
         } else {
             write_frame(to, &mut frame, server)?;
@@ -76,9 +76,9 @@ fn write_model(model: &Model, share: Share, to: &mut dyn io::Write) -> io::Resul
 ///
 /// # Errors
 /// Writing fails, or the bytes are not an encoded model.
-pub fn encode_anew(
+pub fn replace_host_data(
     bytes: &[u8],
-    outside: &Outside,
+    outside: &HostData,
     share: Share,
     mut to: impl io::Write,
 ) -> io::Result<()> {
@@ -91,14 +91,14 @@ pub fn encode_anew(
 fn write_outside(
     to: &mut dyn io::Write,
     frame: &mut Vec<u8>,
-    outside: &Outside,
+    outside: &HostData,
     share: Share,
 ) -> io::Result<()> {
     match share {
         Share::Balancer if !outside.keys.is_empty() => {
-            write_frame(to, frame, &Outside { keys: BTreeMap::new(), ..outside.clone() })
+            write_frame(to, frame, &HostData { keys: BTreeMap::new(), ..outside.clone() })
         }
-        Share::Shown => write_frame(to, frame, &Outside::default()),
+        Share::Redacted => write_frame(to, frame, &HostData::default()),
         _ => write_frame(to, frame, outside),
     }
 }
@@ -129,7 +129,7 @@ fn length(length: usize) -> io::Result<[u8; LENGTH]> {
 /// # Errors
 /// The bytes are not exactly one encoded model.
 pub fn decode(bytes: &[u8]) -> Result<Model, DecodeError> {
-    let passed = Passed::open(bytes)?;
+    let passed = EncodedModel::open(bytes)?;
     let mut model = passed.model()?;
     model.virtual_servers.reserve(passed.virtual_servers.len());
     for server in &passed.virtual_servers {
@@ -141,7 +141,7 @@ pub fn decode(bytes: &[u8]) -> Result<Model, DecodeError> {
 /// An encoded model. Its virtual servers are decoded individually, so they never all have to be in memory. They can be
 /// compared as bytes, so a reload need not decode the unchanged ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passed<'a> {
+pub struct EncodedModel<'a> {
     pub head: EncodedHead<'a>,
     /// In file order.
     pub virtual_servers: Vec<EncodedServer<'a>>,
@@ -156,7 +156,7 @@ pub struct EncodedHead<'a>(&'a [u8]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct EncodedServer<'a>(&'a [u8]);
 
-impl<'a> Passed<'a> {
+impl<'a> EncodedModel<'a> {
     /// Splits the bytes into records, without decoding them.
     pub fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let (outside, rest) = frame(bytes).ok_or(TRUNCATED)?;
@@ -205,7 +205,7 @@ fn decode_exact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeErro
     }
 }
 
-/// The part of a model that a role gets, besides the virtual servers and [`Outside`].
+/// The part of a model that a role gets, besides the virtual servers and [`HostData`].
 fn part(model: &Model, share: Share) -> Cow<'_, Model> {
     match share {
         Share::Whole => Cow::Borrowed(model),
@@ -236,11 +236,11 @@ fn part(model: &Model, share: Share) -> Cow<'_, Model> {
             virtual_server_groups: model.virtual_server_groups.clone(),
             ..Model::default()
         }),
-        Share::Shown => Cow::Owned(without_secrets(model)),
+        Share::Redacted => Cow::Owned(without_secrets(model)),
     }
 }
 
-/// The model for [`Share::Shown`], with secrets removed.
+/// The model for [`Share::Redacted`], with secrets removed.
 fn without_secrets(model: &Model) -> Model {
     let mut redacted = Model {
         global: model.global.clone(),

@@ -178,13 +178,13 @@ async fn caller(bus: &Connection, call: &Header<'_>) -> String {
         reply.await.ok()?.body().deserialize::<u32>().ok()
     };
     match (query("GetConnectionUnixProcessID").await, query("GetConnectionUnixUser").await) {
-        (Some(pid), Some(uid)) => format!("{} by D-Bus", sys::users::who(pid, uid)),
+        (Some(pid), Some(uid)) => format!("{} by D-Bus", sys::users::describe_process_user(pid, uid)),
         _ => format!("{sender} on D-Bus"),
     }
 }
 
 async fn send_command(link: &Link, command: &RouterRequest, by: &str) -> Result<(), String> {
-    match link.role(FAILOVER, &Attributed { order: command, by }).await {
+    match link.role(FAILOVER, &Attributed { command: command, by }).await {
         Ok(Some(Reply::Done(_))) => Ok(()),
         Ok(Some(Reply::Error(reason))) => Err(reason),
         Ok(Some(other)) => Err(format!("unexpected reply: {other:?}")),

@@ -26,7 +26,7 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Loads all instances, and subscribes to later events.
 pub(crate) async fn begin(service: &Service, generation: u64) -> Events {
-    let (_, events) = Events::of(&service.link, FAILOVER, 0).await;
+    let (_, events) = Events::subscribe(&service.link, FAILOVER, 0).await;
     load(service, generation).await;
     events
 }
@@ -49,7 +49,7 @@ pub(crate) async fn watch(service: &Service) {
     loop {
         sleep(LIVENESS_INTERVAL).await;
         if let Ok(Some(mut role)) = service.link.connect(FAILOVER).await
-            && role.say(&request).await.is_ok()
+            && role.send(&request).await.is_ok()
         {
             let mut reply = pin!(role.reply());
             let reply = match timeout(LIVENESS_TIMEOUT, &mut reply).await {

@@ -110,7 +110,7 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
                         let service = Rc::clone(service);
                         tokio::task::spawn_local(follow::reloaded(service, generation));
                     }
-                    frame.runs(generation);
+                    frame.set_generation(generation);
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
                 RoleCommand::ReloadRefused
@@ -120,8 +120,8 @@ async fn serve(mut frame: Frame, service: &Rc<Service>) -> io::Result<()> {
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, response) in frame.answers.drain(..) {
-            service.link.answered(id, response);
+        for (id, response) in frame.responses.drain(..) {
+            service.link.handle_response(id, response);
         }
     }
 }

@@ -51,7 +51,7 @@ impl Senders {
             if !failed.contains(&router) && self.failing.remove(&router) {
                 let name = view.router_name(router);
                 let text = format!("({name}) adverts can be sent again");
-                frame.note(Severity::Info, Some(&name), "adverts-sent", text, None);
+                frame.record_event(Severity::Info, Some(&name), "adverts-sent", text, None);
             }
         }
         let failing_before = self.failing.len();
@@ -65,7 +65,7 @@ impl Senders {
             if self.failing.insert(transmit.router) {
                 let name = view.router_name(transmit.router);
                 let (text, hint) = (format!("({name}) {reason}"), Some(SEND_HINT.to_owned()));
-                frame.note(Severity::Error, Some(&name), "adverts-not-sent", text, hint);
+                frame.record_event(Severity::Error, Some(&name), "adverts-not-sent", text, hint);
             } else {
                 log::debug!("{reason}");
             }

@@ -16,7 +16,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use control::api::Reply;
-use control::snapshot::{Item, Reach};
+use control::snapshot::{Item, AnnouncementState};
 use control::{Record, Records, Severity, snapshot};
 use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Announcement, Model};
@@ -100,7 +100,7 @@ impl Anycast {
     /// The addresses that belong on `sf-announced` now.
     pub(crate) fn announced(&self, model: &Model) -> ObjectSet {
         let is_announced =
-            |it: &&Announcement| state_of(&it.name, &self.machine) == Some(Reach::Announced);
+            |it: &&Announcement| state_of(&it.name, &self.machine) == Some(AnnouncementState::Announced);
         addresses(model.announcements.iter().filter(is_announced))
     }
 
@@ -111,12 +111,12 @@ impl Anycast {
 
     /// Whether an instance still serves after its withdrawal.
     pub(crate) fn is_draining(&self) -> bool {
-        self.machine.statuses().any(|it| it.state == Reach::Draining)
+        self.machine.statuses().any(|it| it.state == AnnouncementState::Draining)
     }
 
     /// Replies to a client of [`Self::withdraw`], or makes it wait until the instance has drained.
     pub(crate) fn add_client(&mut self, name: &str, client: &SyncSender<Reply>) {
-        if state_of(name, &self.machine) == Some(Reach::Draining) {
+        if state_of(name, &self.machine) == Some(AnnouncementState::Draining) {
             self.waiting.push((name.to_owned(), client.clone()));
         } else {
             let text = format!("{name} was not announced, and stays withdrawn");
@@ -128,11 +128,11 @@ impl Anycast {
     pub(crate) fn reply_to_clients(&mut self) {
         self.waiting.retain(|(name, client)| {
             let reply = match state_of(name, &self.machine) {
-                Some(Reach::Draining) => return true,
-                Some(Reach::Withdrawn) => Reply::Done(format!(
+                Some(AnnouncementState::Draining) => return true,
+                Some(AnnouncementState::Withdrawn) => Reply::Done(format!(
                     "{name} is withdrawn; its clients go to the nodes that still announce it"
                 )),
-                Some(Reach::Announced) => {
+                Some(AnnouncementState::Announced) => {
                     Reply::Error(format!("the handover of {name} was cancelled"))
                 }
                 None => Reply::Error(format!("a reload has removed or renamed {name}")),
@@ -154,7 +154,7 @@ impl Anycast {
         let lookup = lookup(trackers);
         let all = self.machine.explain(&lookup).into_iter().zip(&view.model.announcements);
         all.map(|((status, faults, waiting_for), model)| {
-            let is_announced = status.state == Reach::Announced;
+            let is_announced = status.state == AnnouncementState::Announced;
             let addresses = model.addresses.iter().map(|address| {
                 let held = is_announced.then(|| {
                     index += 1;
@@ -189,10 +189,10 @@ pub(crate) fn addresses<'a>(instances: impl IntoIterator<Item = &'a Announcement
 
 pub(crate) fn log_change(Change { name, from, to, cause }: Change, frame: &mut Frame, now: Now) {
     let (severity, what) = match to {
-        Reach::Announced => (Severity::Info, "announced to the routers"),
-        Reach::Draining => (Severity::Info, "withdrawn; draining connections"),
-        Reach::Withdrawn if from == Reach::Draining => (Severity::Info, "finished draining"),
-        Reach::Withdrawn => (Severity::Warning, "withdrawn"),
+        AnnouncementState::Announced => (Severity::Info, "announced to the routers"),
+        AnnouncementState::Draining => (Severity::Info, "withdrawn; draining connections"),
+        AnnouncementState::Withdrawn if from == AnnouncementState::Draining => (Severity::Info, "finished draining"),
+        AnnouncementState::Withdrawn => (Severity::Warning, "withdrawn"),
     };
     let record = Record {
         seq: 0,
@@ -201,8 +201,8 @@ pub(crate) fn log_change(Change { name, from, to, cause }: Change, frame: &mut F
         message: format!("({name}) {what}"),
         subject: Some(name),
         kind: "announcement".to_owned(),
-        from: Some(from.word().to_owned()),
-        to: Some(to.word().to_owned()),
+        from: Some(from.as_str().to_owned()),
+        to: Some(to.as_str().to_owned()),
         cause: Some(cause),
         hint: None,
     };
@@ -211,7 +211,7 @@ pub(crate) fn log_change(Change { name, from, to, cause }: Change, frame: &mut F
     frame.add_record(record);
 }
 
-fn state_of(name: &str, machine: &Machine) -> Option<Reach> {
+fn state_of(name: &str, machine: &Machine) -> Option<AnnouncementState> {
     machine.statuses().find(|it| it.name == name).map(|it| it.state)
 }
 

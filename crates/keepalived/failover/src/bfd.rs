@@ -191,7 +191,7 @@ impl Bfd {
         let severity = if view.plan.sessions.is_empty() { Severity::Info } else { Severity::Error };
         for error in self.sockets.open(needed, view.events, view.now().mono) {
             let hint = "only one program on a machine can run BFD: Keepalived, FRR's bfdd, BIRD or Standfast";
-            frame.note(severity, None, "bfd-port", error, Some(hint.to_owned()));
+            frame.record_event(severity, None, "bfd-port", error, Some(hint.to_owned()));
         }
     }
 
@@ -222,7 +222,7 @@ impl Bfd {
     /// keep relying on this machine, even when it is switched off.
     pub(crate) fn stop(&mut self, now: Time) {
         for &id in self.names.keys() {
-            self.sessions.abandon(id);
+            self.sessions.remove_silently(id);
         }
         for id in self.sessions.iter().map(bfd::Session::id).collect::<Vec<_>>() {
             self.sessions.remove(id, now);
@@ -286,7 +286,7 @@ impl Bfd {
             && self.sessions.iter().any(is_waiting)
             && self.rejected.insert(from)
         {
-            return frame.note(Severity::Warning, None, "bfd-refused", text, None);
+            return frame.record_event(Severity::Warning, None, "bfd-refused", text, None);
         }
         match &mut self.last_rejection {
             Some((last, more)) if now.since(*last) < REJECTION_LOG_INTERVAL => *more += 1,
@@ -306,7 +306,7 @@ impl Bfd {
 
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         self.sessions.handle_timeout(now);
-        self.sessions.use_the_moment(now);
+        self.sessions.send_early(now);
     }
 
     /// Opens ports again that were busy, if that is due.
@@ -334,7 +334,7 @@ impl Bfd {
             {
                 let detail = format!("{} does not respond", instance.neighbor);
                 let text = format!("({name}) counts as down: {detail}");
-                frame.note(Severity::Warning, None, "tracker-down", text, None);
+                frame.record_event(Severity::Warning, None, "tracker-down", text, None);
                 reports.push(SessionReport::new(instance, Some(false), detail));
             }
         }
@@ -349,7 +349,7 @@ impl Bfd {
             match output {
                 Output::Transmit(packet) => packets.push(packet),
                 Output::Change(change) => changes.push(change),
-                Output::Stranger(stranger) => self.accept(&stranger, view),
+                Output::SessionRequest(stranger) => self.accept(&stranger, view),
             }
         }
         if !packets.is_empty() {
@@ -383,7 +383,7 @@ impl Bfd {
             _ => (Severity::Info, "bfd-waits"),
         };
         let text = format!("({name}) Entering {} state ({})", change.to, change.cause);
-        frame.note(severity, None, kind, text, None);
+        frame.record_event(severity, None, kind, text, None);
         let instance = view.plan.sessions.iter().find(|it| it.name.text == *name)?;
         let cause = || format!("{}: {}", change.key.remote, change.cause);
         Some(SessionReport::new(

@@ -123,7 +123,7 @@ impl Firewall {
             Err(error) if sys::script::is_shortage(&error) => {
                 log::warn!("packet filter (nftables): cannot monitor changes: {error}; retrying");
                 // The rules may be removed unnoticed until then.
-                table.distrust();
+                table.invalidate();
                 return false;
             }
             Err(error) => log::debug!("cannot monitor nftables for external changes: {error}"),
@@ -137,7 +137,7 @@ impl Firewall {
         let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
         match &mut self.table {
             Some((_, table)) if removed => {
-                table.distrust();
+                table.invalidate();
                 true
             }
             _ => false,

@@ -184,7 +184,7 @@ impl Announcer {
         let frames: Vec<_> =
             due.iter().map(|f| sys::arp::Frame { ifindex: f.ifindex, bytes: &f.bytes }).collect();
         let failures = self.socket.send(&frames);
-        for failure in failures.iter().filter(|it| it.is_for_lack_of_room()) {
+        for failure in failures.iter().filter(|it| it.is_buffer_full()) {
             self.pacer.put_back(&due[failure.index], now);
         }
         for failure in failures.iter().take(3) {

@@ -153,7 +153,7 @@ impl Leaving {
                     self.clients.note(router, &Reply::Error(text));
                 }
             }
-            Output::ReleaseProxy { in_vain } => frame.handed_over(in_vain),
+            Output::ReleaseProxy { is_still_master: in_vain } => frame.handed_over(in_vain),
             Output::Preview { client: (client, _), preview, addresses } => {
                 // Without a thread the sender is dropped, which the client notices.
                 self.connections.run_detached(move |_| {
@@ -208,7 +208,7 @@ impl Leaving {
             Output::EndForwarding(id) => self.forwarding.run_detached(move |it| it.remove(id)),
             Output::Event(event) => {
                 let (kind, severity, subject) = event.class();
-                frame.note(severity, subject, kind, event.to_string(), None);
+                frame.record_event(severity, subject, kind, event.to_string(), None);
             }
             Output::Resign(_)
             | Output::Reclaim { .. }

@@ -20,7 +20,7 @@ use crate::vmac::Devices;
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
-pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
+pub fn remove_leftovers(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
     let mut model = read_model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
     let (store, _) = store.map_err(|error| error.to_string())?;

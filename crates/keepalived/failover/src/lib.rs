@@ -56,6 +56,6 @@ mod tracking;
 mod view;
 mod vmac;
 
-pub use self::leftovers::take_away;
+pub use self::leftovers::remove_leftovers;
 pub use self::role::Role;
 pub use self::vmac::with_kept_names;

@@ -140,5 +140,5 @@ fn may_be_source(address: &Address, kernel: &KernelState, model: &Model, plan: &
     !kernel.is_virtual(address.ip)
         || plan.sources.contains(&address.ip)
         || !kernel.is_our_change(address)
-            && (model.vrrp.iter().any(|it| it.brings(address.ip)) || !is_virtual_in_its_vrf())
+            && (model.vrrp.iter().any(|it| it.owns_address(address.ip)) || !is_virtual_in_its_vrf())
 }

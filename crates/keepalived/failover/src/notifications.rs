@@ -146,7 +146,7 @@ impl Notifications {
         let scripts = scripts.or_else(|| self.old_scripts.get(&subject));
         Notification {
             subject,
-            happening: StateChange::Vrrp(notify.kind),
+            change: StateChange::Vrrp(notify.kind),
             priority: notify.priority,
             scripts: scripts.map(|it| it.of_kind(notify.kind)).unwrap_or_default(),
             fifo: true,
@@ -163,7 +163,7 @@ pub(crate) fn repeat_states(view: View<'_>, frame: &mut Frame) {
     for (subject, state, priority) in groups.chain(routers) {
         let Some(kind) = NotifyKind::of_state(state) else { continue };
         let happening = StateChange::Vrrp(kind);
-        frame.defer(Notification { subject, happening, priority, scripts: Vec::new(), fifo: true });
+        frame.defer(Notification { subject, change: happening, priority, scripts: Vec::new(), fifo: true });
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::announcement::SERVICE;
 use keepalived_conf::model::vrrp::OwnDevice;
-use keepalived_conf::model::{Address, Instance, Outside, Route, Rule, SyncGroup, Tracked, Tracks};
+use keepalived_conf::model::{Address, Instance, HostData, Route, Rule, SyncGroup, Tracked, Tracks};
 use keepalived_conf::model::{BfdInstance, Model, Name};
 use netlink::Groups;
 use notify::resolve::Resolver;
@@ -299,7 +299,7 @@ fn is_exclusive(instance: &Instance, address: &Address) -> bool {
 }
 
 /// Fills in the `auth_hmac` keys that are stored in files.
-fn read_keys(auth: &mut Auth, instance: &Instance, outside: &Outside) -> Result<(), String> {
+fn read_keys(auth: &mut Auth, instance: &Instance, outside: &HostData) -> Result<(), String> {
     let Auth::Hmac(hmac) = auth else { return Ok(()) };
     for (id, path) in &instance.key_files {
         let secret =
@@ -371,7 +371,7 @@ fn tracks(
 /// The interfaces that a route needs. As in Keepalived, none is needed if its hops use different ones, because the
 /// kernel uses the remaining hops.
 fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
-    let of_all = route.common_way().and_then(|hop| hop.interface.as_deref());
+    let of_all = route.common_hop().and_then(|hop| hop.interface.as_deref());
     of_all.into_iter().chain(route.vrf.as_deref())
 }
 

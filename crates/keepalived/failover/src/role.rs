@@ -146,7 +146,7 @@ impl Role {
         if self.devices.needs_check() {
             self.devices.schedule_check(&self.model, self.now().mono);
         }
-        let retry = (!self.frame.send_waiting()).then(|| self.now().mono + SEND_RETRY);
+        let retry = (!self.frame.send_queued()).then(|| self.now().mono + SEND_RETRY);
         let deadline = self.poll_timeout().into_iter().chain(retry).min().map(Time::nanos);
         let idle_since = self.events.now();
         self.stalls.end_turn(Time(idle_since), &self.plan, &mut self.frame);
@@ -177,7 +177,7 @@ impl Role {
         self.save_turn();
         // This is last, because code that runs after it is mapped again, and stays until the next transition.
         if self.timers.trim.take_if(|at| *at <= now.mono).is_some() {
-            sys::memory::give_back();
+            sys::memory::release_unused();
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use control::{Record, Records};
 use handover::SavedDrains;
 use role::Backlog;
-use role::store::{Earlier, Section};
+use role::store::{PreviousEntries, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
@@ -83,7 +83,7 @@ pub(crate) struct Store {
     store: role::Store,
     general: GeneralData,
     /// The location of the earlier processes' records.
-    earlier: Earlier,
+    earlier: PreviousEntries,
     /// Adverts sent since routers with authentication were saved.
     unsaved_adverts: u32,
     /// During a reload: the previous routers, whose indexes the entries still use.
@@ -263,7 +263,7 @@ fn saved<'a>(
 }
 
 /// The saved routers, each with the time of its last advert.
-fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
+fn routers_of(earlier: &PreviousEntries) -> Vec<SavedRouter> {
     let mut routers: Vec<SavedRouter> = earlier.section(ROUTERS).filter_map(router_of).collect();
     for (index, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
         if let Some(last) = routers.get_mut(index).and_then(|it| it.last_advert.as_mut()) {
@@ -299,7 +299,7 @@ fn refresh_trackers(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
 }
 
 /// All readable entries of a section.
-fn all<T: DeserializeOwned>(earlier: &Earlier, section: Section) -> impl Iterator<Item = T> {
+fn all<T: DeserializeOwned>(earlier: &PreviousEntries, section: Section) -> impl Iterator<Item = T> {
     earlier.section(section).filter_map(|bytes| serde_json::from_slice(bytes).ok())
 }
 

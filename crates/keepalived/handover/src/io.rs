@@ -151,7 +151,7 @@ pub enum Output<C> {
     /// The proxy may stop now.
     ReleaseProxy {
         /// A router that depends on the proxy is still MASTER.
-        in_vain: bool,
+        is_still_master: bool,
     },
     /// Add the open connections, and reply.
     Preview {

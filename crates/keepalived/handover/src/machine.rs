@@ -692,7 +692,7 @@ impl<C> Handover<C> {
         let is_announced = host.is_anycast_draining() && (has_time || !in_vain);
         if !is_announced && !dependents.iter().any(needs_proxy) {
             self.proxy = None;
-            self.outputs.push_back(Output::ReleaseProxy { in_vain });
+            self.outputs.push_back(Output::ReleaseProxy { is_still_master: in_vain });
         }
     }
 

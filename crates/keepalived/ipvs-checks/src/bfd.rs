@@ -10,6 +10,6 @@ pub(crate) fn evaluate(session: &str, up: bool) -> Result<Success, Failure> {
         Ok(Success::new("session up", Duration::ZERO))
     } else {
         let down = format_args!("BFD session {session} is down");
-        Err(Failure::local(Cause::answer(&down), Duration::ZERO))
+        Err(Failure::local(Cause::bad_response(&down), Duration::ZERO))
     }
 }

@@ -168,7 +168,7 @@ impl Checkers {
 
     /// Makes the next probes read certificates and keys again.
     pub fn read_files_again(&self) {
-        self.inner.borrow().shared.http.read_files_again();
+        self.inner.borrow().shared.http.reload_files();
     }
 
     /// Reports the value of a tracked file. The last value is kept for checks that start later.
@@ -404,7 +404,7 @@ impl Inner {
             if connection.extend(now) {
                 self.due.insert((connection.until(), id));
             } else if let Some(RunningProbe::Connection(connection)) = running.probe.take() {
-                let failure = connection.give_up(target, now);
+                let failure = connection.time_out(target, now);
                 self.finish(id, Err(failure), now);
             }
             return;
@@ -567,10 +567,10 @@ impl Running {
     /// Processes a probe's result and returns the resulting change.
     fn take_result(&mut self, result: Result<Success, Failure>, now: Instant) -> Option<Change> {
         if let Err(failure) = &result
-            && failure.cause.is_ours()
+            && failure.cause.is_local()
         {
-            let is_repeated = matches!(&self.last, Some((_, Err(last))) if last.cause.is_ours());
-            let is_lasting = failure.cause.is_lasting();
+            let is_repeated = matches!(&self.last, Some((_, Err(last))) if last.cause.is_local());
+            let is_lasting = failure.cause.is_permanent();
             if is_lasting {
                 // The next success is reported.
                 self.weight = None;
@@ -621,7 +621,7 @@ impl Running {
             (Err(failure), Verdict::Down { retries }) => {
                 Some(Change::Down { failure: failure.clone(), retries })
             }
-            (Err(failure), Verdict::Same) if failure.cause.is_lasting() != self.is_unable => {
+            (Err(failure), Verdict::Same) if failure.cause.is_permanent() != self.is_unable => {
                 Some(Change::Down { failure: failure.clone(), retries: 0 })
             }
             (Err(failure), Verdict::Attempt { number }) => Some(Change::Attempt {
@@ -632,7 +632,7 @@ impl Running {
             _ => None,
         };
         if let Some(Change::Down { failure, .. }) = &change {
-            self.is_unable = failure.cause.is_lasting();
+            self.is_unable = failure.cause.is_permanent();
         }
         self.last = Some((now, result));
         change

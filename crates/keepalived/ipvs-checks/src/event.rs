@@ -38,7 +38,7 @@ pub enum Change {
     },
     /// The probe cannot run, for a local reason (no file descriptors left, the `bindto` address
     /// does not exist, a file is missing). The check keeps its state and retries; this is reported
-    /// once until a probe runs again. If the reason is permanent ([`probe::Cause::is_lasting`]),
+    /// once until a probe runs again. If the reason is permanent ([`probe::Cause::is_permanent`]),
     /// further probes count as failed, and so does the very first one.
     LocalFailure(Failure),
 }

@@ -23,7 +23,7 @@ const LOWER_LIMIT: i64 = -(i32::MAX as i64);
 pub(crate) fn evaluate(check: &File, value: i64) -> Result<Success, Failure> {
     let &File { weight, reverse, .. } = check;
     let failed =
-        |failure: FileFailure| Err(Failure::local(Cause::answer(&failure), Duration::ZERO));
+        |failure: FileFailure| Err(Failure::local(Cause::bad_response(&failure), Duration::ZERO));
     let success = Success::new(format!("value {value}"), Duration::ZERO);
     if weight == 0 {
         if (value == 0) == reverse {

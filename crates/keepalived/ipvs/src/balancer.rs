@@ -279,7 +279,7 @@ impl Balancer {
                 event = self.checks.event() => self.handle_check_events(event),
                 () = scripts_ended, if self.ends_checks => {
                     self.ends_checks = false;
-                    self.frame.part_is_ready_for_upgrade();
+                    self.frame.finish_upgrade_step();
                 }
                 answer = self.names.answer() => {
                     self.core.handle(answer, now());
@@ -304,7 +304,7 @@ impl Balancer {
         self.carry_out();
         self.frame.ready();
         // Reading the configuration took much more memory than running it.
-        sys::memory::give_back();
+        sys::memory::release_unused();
         if self.frame.logs_configuration() {
             self.log_data();
         }

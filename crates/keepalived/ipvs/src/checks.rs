@@ -77,11 +77,11 @@ impl Checks {
             Change::Up(success) | Change::Weight(success) => {
                 CheckResult::Up { weight: success.weight, detail: success.to_string() }
             }
-            Change::Down { failure, .. } if failure.cause.is_lasting() => {
+            Change::Down { failure, .. } if failure.cause.is_permanent() => {
                 CheckResult::Unable { reason: failure.to_string() }
             }
             Change::Down { failure, .. } => CheckResult::Down {
-                has_response: matches!(failure.cause, Cause::Answer(_))
+                has_response: matches!(failure.cause, Cause::BadResponse(_))
                     && !request.check.checker.kind.is_reported(),
                 failure: failure.to_string(),
             },
@@ -95,7 +95,7 @@ impl Checks {
             }
             Change::LocalFailure(failure) => {
                 log::warn!("{keyword} on service {subject} cannot run: {failure}");
-                failure.cause.is_lasting().then_some(CheckResult::Skipped)?
+                failure.cause.is_permanent().then_some(CheckResult::Skipped)?
             }
         };
         Some(Input::Check { id: event.id, result })

@@ -16,7 +16,7 @@ use crate::store::Store;
 ///
 /// # Errors
 /// Configuration or store cannot be read, or the kernel refuses.
-pub fn take_away(configuration: &File, store: &File, keep_services: bool) -> Result<(), String> {
+pub fn remove_virtual_servers(configuration: &File, store: &File, keep_services: bool) -> Result<(), String> {
     let store = store.try_clone().and_then(Store::open);
     let (_, found) = store.map_err(|error| error.to_string())?;
     let marks = found.kept.marks.iter().cloned().collect();

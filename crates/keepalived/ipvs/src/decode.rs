@@ -8,7 +8,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use keepalived_conf::model::{Command, Global};
-use keepalived_conf::passing::{EncodedServer, Passed};
+use keepalived_conf::passing::{EncodedServer, EncodedModel};
 use notify::resolve::Resolver;
 use notify::settings::WorkerConfig;
 use sys::memfd::Mapped;
@@ -38,7 +38,7 @@ pub(crate) fn read(
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let bytes = Mapped::of(configuration).map_err(|error| text(&error))?;
     let _steps = LargeSteps::to_read(bytes.len());
-    let passed = Passed::open(&bytes).map_err(|error| text(&error))?;
+    let passed = EncodedModel::open(&bytes).map_err(|error| text(&error))?;
     let model = passed.model().map_err(|error| text(&error))?;
     let resolver = Resolver::new(&model, &model.outside);
     let mut reading = Reading::new(scripts, &resolver);
@@ -55,7 +55,7 @@ pub(crate) fn read(
 
 fn fill<S: FnMut(&Command) -> Option<ScriptId>>(
     planner: &mut Planner<'_, S>,
-    passed: &Passed<'_>,
+    passed: &EncodedModel<'_>,
     mut earlier: Option<CurrentServers<'_>>,
 ) -> Result<(), String> {
     planner.reserve(passed.virtual_servers.len());
@@ -79,8 +79,8 @@ struct CurrentServers<'a> {
 impl<'a> CurrentServers<'a> {
     /// `None` if nothing can be reused, because a setting that affects all virtual servers has
     /// changed.
-    fn of(bytes: &'a [u8], core: &'a Core, new: &Passed<'_>) -> Option<Self> {
-        let old = Passed::open(bytes).ok().filter(|old| old.head == new.head)?;
+    fn of(bytes: &'a [u8], core: &'a Core, new: &EncodedModel<'_>) -> Option<Self> {
+        let old = EncodedModel::open(bytes).ok().filter(|old| old.head == new.head)?;
         let plans: Vec<_> = core.plans().collect();
         let (servers, indexes) = (old.virtual_servers, None);
         (servers.len() == plans.len()).then_some(Self { servers, plans, indexes })

@@ -37,7 +37,7 @@ impl Balancer {
                     if !self.frame.is_stopping() {
                         let text =
                             "the supervisor has exited; stopping the virtual servers".to_owned();
-                        self.frame.note(Severity::Error, None, "orphaned", text, None);
+                        self.frame.record_event(Severity::Error, None, "orphaned", text, None);
                     }
                     self.stop();
                 }
@@ -73,22 +73,22 @@ impl Balancer {
     pub(crate) fn handle_threads(&mut self) {
         self.take_file_values();
         while let Some(call) = self.frame.next_call::<ServerRequest>() {
-            if call.asked == ClientRequest::Own(ServerRequest::Retry) {
-                self.frame.tell_order(None, "reopen IPVS", call.by);
+            if call.request == ClientRequest::Own(ServerRequest::Retry) {
+                self.frame.record_command(None, "reopen IPVS", call.by);
             }
-            let reply = match call.asked {
+            let reply = match call.request {
                 ClientRequest::Common(Request::History { subject }) => {
                     Reply::Records(self.history(subject.as_deref()))
                 }
                 ClientRequest::Common(_) => {
-                    self.reply_with_full_status(call.answer);
+                    self.reply_with_full_status(call.reply_to);
                     continue;
                 }
                 ClientRequest::Own(ServerRequest::Servers { virtual_server }) => {
                     match virtual_server.as_deref().filter(|text| *text != ALL) {
                         Some(text) => self.servers(text),
                         None => {
-                            self.reply_with_full_status(call.answer);
+                            self.reply_with_full_status(call.reply_to);
                             continue;
                         }
                     }
@@ -104,13 +104,13 @@ impl Balancer {
                     Reply::Done("IPVS is available; the table was checked".to_owned())
                 }
                 ClientRequest::Own(ServerRequest::Retry) => {
-                    self.ipvs.waiting.push(call.answer);
+                    self.ipvs.waiting.push(call.reply_to);
                     self.open_ipvs(true);
                     continue;
                 }
             };
             // The client may have disconnected.
-            let _ = call.answer.try_send(reply);
+            let _ = call.reply_to.try_send(reply);
         }
     }
 }

@@ -144,7 +144,7 @@ impl Balancer {
         let reply = match opened {
             Ok(ipvs) => {
                 if self.ipvs.problem.take().is_some() {
-                    self.frame.note(
+                    self.frame.record_event(
                         Severity::Info,
                         None,
                         "ipvs-found",
@@ -165,7 +165,7 @@ impl Balancer {
             Err(unavailable) => {
                 let text = format!("{}; fix: {}", unavailable.problem, unavailable.remedy);
                 if requested && self.ipvs.problem.as_ref() != Some(&unavailable) {
-                    self.frame.note(
+                    self.frame.record_event(
                         Severity::Error,
                         None,
                         "ipvs-missing",
@@ -219,7 +219,7 @@ impl Balancer {
     /// The table cannot be read: IPVS is closed and opened again later.
     pub(crate) fn lose_ipvs(&mut self, error: &netlink::KernelError) {
         let text = format!("IPVS: cannot read the table: {error}");
-        self.frame.note(Severity::Error, None, "ipvs-lost", text, None);
+        self.frame.record_event(Severity::Error, None, "ipvs-lost", text, None);
         self.kernel.close();
         self.maintenance.end();
         self.ipvs.since = stamp();

@@ -49,6 +49,6 @@ mod scripts;
 mod store;
 
 pub use balancer::{Replacements, run, run_with};
-pub use cleanup::take_away;
+pub use cleanup::remove_virtual_servers;
 pub use dns::{NameServers, Scoped, Source};
 pub use ipvs::{BoxedIpvs, Opener, Unavailable};

@@ -218,18 +218,18 @@ impl Balancer {
     /// Logs and records the result of an update.
     pub(crate) fn report_outcome(&mut self, mut outcome: Outcome) {
         for text in outcome.take_refused() {
-            self.frame.note(Severity::Error, None, "kernel-refused", format!("IPVS: {text}"), None);
+            self.frame.record_event(Severity::Error, None, "kernel-refused", format!("IPVS: {text}"), None);
         }
         for text in outcome.repaired {
             let text = format!("IPVS: {text}; reverted");
             let hint = "change keepalived.conf, or use `standfast server`".to_owned();
-            self.frame.note(Severity::Warning, None, "repaired", text, Some(hint));
+            self.frame.record_event(Severity::Warning, None, "repaired", text, Some(hint));
         }
         if !outcome.adopted.is_empty() && !self.store.resumed {
             let count = outcome.adopted.len();
             let (subject, verb) = if count == 1 { ("service", "is") } else { ("services", "are") };
             let text = format!("IPVS: {count} existing {subject} {verb} now managed by Standfast");
-            self.frame.note(Severity::Info, None, "adopted", text, None);
+            self.frame.record_event(Severity::Info, None, "adopted", text, None);
         }
         self.maintenance.has_adopted |= !outcome.adopted.is_empty();
         if let Some(error) = outcome.lost {
@@ -254,7 +254,7 @@ impl Balancer {
         );
         let hint =
             "if they are left over from a killed daemon, remove them with `ipvsadm -d`".to_owned();
-        self.frame.note(Severity::Warning, None, "strays", text, Some(hint));
+        self.frame.record_event(Severity::Warning, None, "strays", text, Some(hint));
     }
 
     /// Removes our services from the kernel. This is retried, because no other process will do it.
@@ -287,7 +287,7 @@ impl Balancer {
             problem.unwrap_or_default()
         );
         let hint = "`ipvsadm -Ln` shows them, `ipvsadm -D` removes them".to_owned();
-        self.frame.note(Severity::Error, None, "left-behind", text, Some(hint));
+        self.frame.record_event(Severity::Error, None, "left-behind", text, Some(hint));
         false
     }
 }

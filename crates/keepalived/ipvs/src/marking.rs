@@ -38,7 +38,7 @@ impl MarkingRules {
         let name = self.tables.as_ref().map_or("", |(options, _)| options.table.as_str());
         let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
         let Some((_, tables)) = self.tables.as_mut().filter(|_| removed) else { return false };
-        tables.distrust();
+        tables.invalidate();
         true
     }
 
@@ -106,7 +106,7 @@ impl Balancer {
     pub(crate) fn marking_changed(&mut self) {
         if self.marking.was_removed() {
             let text = "nftables: another program removed the rules that mark packets for groups; restored";
-            self.frame.note(Severity::Warning, None, "repaired", text.to_owned(), None);
+            self.frame.record_event(Severity::Warning, None, "repaired", text.to_owned(), None);
             self.set_marks();
         }
     }
@@ -119,7 +119,7 @@ impl Balancer {
             format!("nftables_ipvs: cannot update the rules that mark packets for groups: {error}")
         });
         if let Some(text) = failure.as_ref().filter(|_| self.marking.last_error != failure) {
-            self.frame.note(Severity::Error, None, "kernel-refused", text.clone(), None);
+            self.frame.record_event(Severity::Error, None, "kernel-refused", text.clone(), None);
         }
         self.marking.last_error = failure;
     }

@@ -86,7 +86,7 @@ impl Balancer {
             let mut notification =
                 Notification::of_server(subject, notice.up, script.cloned(), notice.fifo);
             if removed {
-                notification.happening = StateChange::Removed;
+                notification.change = StateChange::Removed;
             }
             self.frame.notify(notification);
         }

@@ -40,7 +40,7 @@ impl Balancer {
         sys::fsafe::set_umask(global.umask);
         role::apply_scheduling(&self.global.checker_process, &global.checker_process, "checker");
         self.global = global;
-        self.frame.runs(generation);
+        self.frame.set_generation(generation);
         self.set_files(&worker.files);
         // Update FIFOs and files first: the reload's events go to those of the new configuration.
         self.frame.reload_worker(worker);
@@ -62,7 +62,7 @@ impl Balancer {
             self.open_ipvs(true);
         }
         self.schedule_count();
-        sys::memory::give_back();
+        sys::memory::release_unused();
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Balancer {
     /// The state of the matching virtual servers.
     pub(crate) fn servers(&mut self, text: &str) -> Reply {
         let known = self.names();
-        match known.virtual_servers_called(text) {
+        match known.select_virtual_servers(text) {
             Ok(found) => {
                 let names: BTreeSet<String> = found.into_iter().map(|v| v.name.clone()).collect();
                 Reply::Balancing(Box::new(self.snapshot(&names)))
@@ -111,15 +111,15 @@ impl Balancer {
         let known = self.names();
         let mut names = BTreeSet::new();
         for service in &known.virtual_servers {
-            if service.answers_to(subject) {
+            if service.matches_name(subject) {
                 names.insert(service.name.clone());
             }
-            for real in service.real_servers.iter().filter(|real| real.answers_to(subject)) {
+            for real in service.real_servers.iter().filter(|real| real.matches_name(subject)) {
                 names.insert(format!("{} of {}", real.name, service.name));
             }
         }
         // A removed server may still have records.
-        let wanted = ServerPattern::of(subject);
+        let wanted = ServerPattern::parse(subject);
         self.frame
             .records
             .all()
@@ -129,7 +129,7 @@ impl Balancer {
                     names.contains(about)
                         || about.split(" of ").next() == Some(subject)
                         || about.split(" of ").any(|name| {
-                            wanted.address.is_some() && ServerPattern::of(name) == wanted
+                            wanted.address.is_some() && ServerPattern::parse(name) == wanted
                         })
                         || about.split_once(" of ").is_some_and(|(_, vs)| names.contains(vs))
                 })
@@ -158,7 +158,7 @@ impl Balancer {
         self.clear_kernel();
         self.send_missed_stop_notifications();
         // Check scripts may have a lock to remove. The other half of the time is for notifications.
-        let within = self.frame.time_for_last_words() / 2;
+        let within = self.frame.flush_timeout() / 2;
         let _ = tokio::time::timeout(within, self.checks.checkers.end()).await;
         self.frame.end_threads();
     }
@@ -173,7 +173,7 @@ impl Balancer {
         }
         if self.clear_kernel() {
             let text = "Virtual servers removed".to_owned();
-            self.frame.note(Severity::Info, None, "released", text, None);
+            self.frame.record_event(Severity::Info, None, "released", text, None);
         }
         if self.has_missed_stop_notifications() {
             self.frame.begin_stop(self.global.child_wait_time.min(RELEASE_SCRIPT_TIMEOUT));

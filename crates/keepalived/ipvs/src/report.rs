@@ -59,7 +59,7 @@ impl Balancer {
     pub(crate) fn continue_status(&mut self) {
         let requests = &mut self.status_requests;
         if requests.trim_at.take_if(|at| *at <= now().mono).is_some() {
-            sys::memory::give_back();
+            sys::memory::release_unused();
         }
         let Some((counter_reader, _)) = &mut requests.counter_reader else { return };
         if !self.kernel.continue_counting(counter_reader, Some(COUNTER_READ_TIME)) {

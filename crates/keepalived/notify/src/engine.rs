@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::EventFd;
 use sys::queue::Sender;
-use sys::script::{KILL_CHECK_AFTER, Obstacle, OnParentExit};
+use sys::script::{KILL_CHECK_AFTER, StartFailure, OnParentExit};
 
 use crate::channels::Channels;
 use crate::delivery::Delivery;
@@ -265,7 +265,7 @@ impl Engine {
 
     fn deliver(&mut self, notification: &Notification) {
         let now = Instant::now();
-        if notification.happening == StateChange::Vrrp(NotifyKind::Stop) {
+        if notification.change == StateChange::Vrrp(NotifyKind::Stop) {
             self.first_stop.get_or_insert(now);
         }
         if notification.fifo && !self.config.channels.fifos.is_empty() {
@@ -275,7 +275,7 @@ impl Engine {
         for run in self.overtaking.notified(notification) {
             self.enqueue(&notification.subject, run);
         }
-        if notification.happening == StateChange::Removed {
+        if notification.change == StateChange::Removed {
             self.delivery.let_finish(&notification.subject, now);
         }
     }
@@ -386,7 +386,7 @@ impl Engine {
                 }
                 self.report_dequeued(&subject, &run);
             }
-            Err(error) if error.obstacle == Obstacle::Shortage => {
+            Err(error) if error.kind == StartFailure::Shortage => {
                 log::error!("{}; retrying", error.reason);
                 self.delivery.put_back(&subject, run);
                 self.retry_at = Some(now + SHORTAGE_RETRY);

@@ -99,7 +99,7 @@ pub struct NotifyScript {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     pub subject: Subject,
-    pub happening: StateChange,
+    pub change: StateChange,
     /// The effective priority; 0 for groups; meaningless for servers.
     pub priority: u8,
     /// Scripts to start, in this order.
@@ -120,7 +120,7 @@ impl Notification {
         let script = |command| NotifyScript { command, with_arguments: false };
         Self {
             subject,
-            happening: if up { StateChange::Up } else { StateChange::Down },
+            change: if up { StateChange::Up } else { StateChange::Down },
             priority: 0,
             scripts: scripts.into_iter().map(script).collect(),
             fifo,
@@ -129,7 +129,7 @@ impl Notification {
 
     /// The state word with its suffix: `MASTER`, `MASTER_PRIORITY`, `MASTER_RX_LOWER_PRI`, `UP`.
     pub fn state_word(&self) -> &'static str {
-        match self.happening {
+        match self.change {
             StateChange::Vrrp(kind) => kind.word(),
             StateChange::Up => "UP",
             StateChange::Down | StateChange::Removed => "DOWN",
@@ -334,12 +334,12 @@ pub enum Report {
     Fifo { path: PathBuf, event: FifoEvent },
     /// The last proxy that serves these parts is stopping, and waits for
     /// [`Worker::handed_over`](crate::Worker::handed_over).
-    ProxyLeaves {
+    ProxyStopping {
         /// The names of their trackers.
         parts: Vec<String>,
     },
     /// That proxy is no longer waiting. Its parts were reported as down before.
-    ProxyLeft,
+    ProxyReleased,
     /// A proxy was stopped while a notify script was running.
     ProxyStoppedByScript,
     /// The worker of a tracked proxy has started or stopped crashing repeatedly.
@@ -402,7 +402,7 @@ mod tests {
 
     fn entered(subject: Subject) -> Notification {
         let master = StateChange::Vrrp(NotifyKind::Master);
-        Notification { subject, happening: master, priority: 150, scripts: Vec::new(), fifo: true }
+        Notification { subject, change: master, priority: 150, scripts: Vec::new(), fifo: true }
     }
 
     #[test]

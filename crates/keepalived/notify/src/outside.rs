@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 
 use keepalived_conf::model::checker::CheckerKind;
 use keepalived_conf::model::command::{Command, Fifo};
-use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
+use keepalived_conf::model::outside::{MetadataError, Kind, Metadata, UserEntry};
 use keepalived_conf::model::program_name;
 use keepalived_conf::model::vrrp::HmacKey;
-use keepalived_conf::model::{Model, Outside, Secret};
+use keepalived_conf::model::{Model, HostData, Secret};
 use serde::{Deserialize, Serialize};
 
 use crate::resolve::{policy, user_name};
@@ -72,19 +72,19 @@ pub struct Unusable {
 #[derive(Debug, Default)]
 pub struct QueryResults {
     /// For the model.
-    pub outside: Outside,
+    pub outside: HostData,
     /// Values that could not be queried and stay as they were, and revoked tokens: one sentence each.
     pub kept: Vec<String>,
     /// Checks that cannot be run and keys that cannot be read.
     pub unusable: Vec<Unusable>,
     /// The missing or outdated items: one sentence each.
-    pub lacks: BTreeSet<String>,
+    pub missing: BTreeSet<String>,
 }
 
 impl QueryResults {
     /// Whether a retry makes sense.
-    pub fn is_lacking(&self) -> bool {
-        !self.lacks.is_empty()
+    pub fn is_incomplete(&self) -> bool {
+        !self.missing.is_empty()
     }
 }
 
@@ -161,7 +161,7 @@ impl Queries {
 
     /// Queries this machine, which may be slow. `report` gets the results so far before each script whose user must be
     /// looked up, and all results at the end.
-    pub fn answers(&self, mut report: impl FnMut(&Outside)) {
+    pub fn run(&self, mut report: impl FnMut(&HostData)) {
         let system = RealSystem { memberships: self.policy.supplementary_groups };
         let recorder = Recorder::new(&system);
         report(&recorder.found.borrow());
@@ -189,7 +189,7 @@ impl Queries {
     }
 
     /// Combines the current results with earlier ones (`before`) for what is missing.
-    pub fn settle(&self, now: &Outside, before: &Outside) -> QueryResults {
+    pub fn merge_results(&self, now: &HostData, before: &HostData) -> QueryResults {
         let with_fallback = WithEarlierResults::new(now, before);
         let recorder = Recorder::new(&with_fallback);
         let (mut problems, mut unusable) = (BTreeSet::new(), Vec::new());
@@ -249,7 +249,7 @@ impl Queries {
             outside.keys.insert(path.clone(), key);
         }
         problems.extend(kept.iter().cloned());
-        QueryResults { outside, kept, unusable, lacks: problems }
+        QueryResults { outside, kept, unusable, missing: problems }
     }
 
     fn keyword_of_token(&self, path: &Path) -> Option<&str> {
@@ -270,9 +270,9 @@ impl Queries {
 }
 
 /// For a repeated query: if root runs scripts because there was no default user, a newly created one is left out of
-/// `now`. Otherwise checks that need root would fail on all nodes without a reload. `problems` is [`QueryResults::lacks`]
+/// `now`. Otherwise checks that need root would fail on all nodes without a reload. `problems` is [`QueryResults::missing`]
 /// of `before`.
-pub fn keep_default_user(now: &mut Outside, before: &Outside, problems: &BTreeSet<String>) {
+pub fn keep_default_user(now: &mut HostData, before: &HostData, problems: &BTreeSet<String>) {
     let is_awaited = problems.contains(&Finding::UnknownUser(DEFAULT_USER.to_owned()).to_string());
     if !is_awaited && before.users.get(DEFAULT_USER) == Some(&None) {
         now.users.insert(DEFAULT_USER.to_owned(), None);
@@ -282,18 +282,18 @@ pub fn keep_default_user(now: &mut Outside, before: &Outside, problems: &BTreeSe
 /// Queries another system, each item once, and records the results.
 struct Recorder<'a> {
     system: &'a dyn FileSystem,
-    found: RefCell<Outside>,
+    found: RefCell<HostData>,
 }
 
 impl<'a> Recorder<'a> {
     fn new(system: &'a dyn FileSystem) -> Self {
         let text = |path: PathBuf| PathBuf::from(path.to_string_lossy().into_owned());
-        let found = Outside {
+        let found = HostData {
             own_ids: system.own_ids(),
             keeps_user: system.keeps_user(),
             current_dir: text(system.current_dir()),
             search_path: system.search_path().into_iter().map(text).collect(),
-            ..Outside::default()
+            ..HostData::default()
         };
         Self { system, found: RefCell::new(found) }
     }
@@ -306,12 +306,12 @@ impl FileSystem for Recorder<'_> {
             let result = match self.system.lstat(path) {
                 // A path that is not UTF-8 cannot be serialised.
                 Ok(Metadata { kind: Kind::Link(to), .. }) if to.to_str().is_none() => {
-                    Err(Absence::Unreadable("its target is not valid UTF-8".to_owned()))
+                    Err(MetadataError::Unreadable("its target is not valid UTF-8".to_owned()))
                 }
                 Ok(result) => Ok(result),
                 Err(error) => Err(match error.kind() {
-                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Absence::Missing,
-                    _ => Absence::Unreadable(error.to_string()),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => MetadataError::Missing,
+                    _ => MetadataError::Unreadable(error.to_string()),
                 }),
             };
             found.files.insert(path.to_owned(), result);
@@ -355,14 +355,14 @@ impl FileSystem for Recorder<'_> {
 }
 
 /// Uses recorded results. Missing ones are errors.
-impl FileSystem for Outside {
+impl FileSystem for HostData {
     fn lstat(&self, path: &Path) -> io::Result<Metadata> {
         match self.files.get(path) {
             Some(Ok(found)) => Ok(found.clone()),
-            Some(Err(Absence::Missing)) => {
+            Some(Err(MetadataError::Missing)) => {
                 Err(io::Error::new(io::ErrorKind::NotFound, "it does not exist"))
             }
-            Some(Err(Absence::Unreadable(reason))) => Err(io::Error::other(reason.clone())),
+            Some(Err(MetadataError::Unreadable(reason))) => Err(io::Error::other(reason.clone())),
             None => Err(lookup_timeout()),
         }
     }
@@ -398,8 +398,8 @@ fn lookup_timeout() -> io::Error {
 
 /// The current results, and earlier ones for what is missing now.
 struct WithEarlierResults<'a> {
-    now: &'a Outside,
-    before: &'a Outside,
+    now: &'a HostData,
+    before: &'a HostData,
     /// Whether earlier results are also used for files, or only for users and groups.
     files: Cell<bool>,
     /// The earlier results that were used.
@@ -408,7 +408,7 @@ struct WithEarlierResults<'a> {
 }
 
 impl<'a> WithEarlierResults<'a> {
-    fn new(now: &'a Outside, before: &'a Outside) -> Self {
+    fn new(now: &'a HostData, before: &'a HostData) -> Self {
         let (kept, kept_files) = (RefCell::default(), RefCell::default());
         Self { now, before, files: Cell::new(true), kept, kept_files }
     }
@@ -554,7 +554,7 @@ mod tests {
         model.global.api.token = Some(path.clone());
         let (present, missing) = (Some(Ok(Secret::new("a"))), Some(Err("it is gone".to_owned())));
         let timed_out = None;
-        let mut before = Outside::default();
+        let mut before = HostData::default();
         for (step, (result, is_revoked)) in [
             (&present, false),
             (&timed_out, false),
@@ -566,9 +566,9 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            let mut now = Outside::default();
+            let mut now = HostData::default();
             now.keys.extend(result.clone().map(|it| (path.clone(), it)));
-            let settled = Queries::of(&model).settle(&now, &before);
+            let settled = Queries::of(&model).merge_results(&now, &before);
             assert_eq!(settled.outside.revoked.contains(&path), is_revoked, "step {step}");
             assert!(settled.unusable.is_empty(), "step {step} would refuse the reload");
             before = settled.outside;

@@ -50,7 +50,7 @@ impl Overtaking {
         // Without scripts, the same state is only being repeated for the FIFOs.
         let is_idle =
             runs.is_empty() && self.subjects.get(subject).is_none_or(|it| it.state == state);
-        if is_idle || !notification.happening.is_state() {
+        if is_idle || !notification.change.is_state() {
             return runs;
         }
         let progress = self.subjects.entry(subject.clone()).or_default();

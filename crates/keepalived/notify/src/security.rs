@@ -11,7 +11,7 @@ use std::fmt;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-pub use keepalived_conf::model::outside::{Kind, Listed, Metadata, UserEntry};
+pub use keepalived_conf::model::outside::{Kind, AclEntries, Metadata, UserEntry};
 use keepalived_conf::model::program_name;
 use serde::{Deserialize, Serialize};
 pub use sys::script::Weakness;
@@ -613,7 +613,7 @@ impl Walk {
     /// Components that the user may not enter or execute.
     fn unexecutable(&self, runner: &Runner) -> Option<Finding> {
         let denied = self.visited.iter().find(|(_, metadata)| {
-            let Listed { users, groups } = &metadata.listed;
+            let AclEntries { users, groups } = &metadata.listed;
             let bits = match (runner.uid, &metadata.kind) {
                 (0, Kind::Directory) => return false,
                 (0, _) => 0o111,

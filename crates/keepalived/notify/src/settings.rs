@@ -22,7 +22,7 @@ pub struct WorkerConfig {
     /// `vrrp_script` blocks.
     pub scripts: Vec<ScriptTrackerConfig>,
     /// At a reload: the changed scripts whose state is reset. Their first result counts.
-    pub forgotten: HashSet<String>,
+    pub reset_scripts: HashSet<String>,
     /// `track_file` blocks, without weights.
     pub files: Vec<TrackFile>,
     /// `vrrp_track_process` blocks, without weights.
@@ -30,7 +30,7 @@ pub struct WorkerConfig {
     /// `track_proxy` lines.
     pub proxies: ProxyTrackerConfig,
     /// After a crash or an upgrade: the parts that a running proxy could not serve, and that have been down since.
-    pub doubted: HashSet<String>,
+    pub failed_proxy_parts: HashSet<String>,
     /// Receive buffer for the kernel's process events (`process_monitor_rcv_bufs`): bytes, and
     /// whether they may exceed the system's limit; `None`: the default. It applies when the first
     /// process tracker is added.

@@ -48,7 +48,7 @@ impl Trackers {
         self.files.configure(&config.files, config.reason, earlier, outbox, now);
         self.processes.configure(config, earlier, outbox, now);
         self.proxies.configure(&config.proxies, earlier, outbox, now);
-        for part in &config.doubted {
+        for part in &config.failed_proxy_parts {
             self.proxies.doubt(part);
         }
     }

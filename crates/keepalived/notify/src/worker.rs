@@ -109,7 +109,7 @@ impl Worker {
         self.send(Command::Stop(deadline));
     }
 
-    /// Releases the stopping proxy ([`Report::ProxyLeaves`]) after the handover. `still_master`: an instance is still
+    /// Releases the stopping proxy ([`Report::ProxyStopping`]) after the handover. `still_master`: an instance is still
     /// MASTER.
     pub fn handed_over(&self, still_master: bool) {
         self.send(Command::HandedOver { still_master });

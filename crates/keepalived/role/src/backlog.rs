@@ -9,7 +9,7 @@ use notify::event::{Notification, Subject};
 use notify::settings::{Credentials, ScriptCommand};
 use serde::{Deserialize, Serialize};
 
-use crate::store::{Earlier, Section, Store};
+use crate::store::{PreviousEntries, Section, Store};
 
 /// Its section in the store of every role.
 const SECTION: Section = Section::MAX;
@@ -45,7 +45,7 @@ struct Script {
 
 impl Backlog {
     /// Reads the backlog of an earlier process.
-    pub fn of(earlier: &Earlier) -> Self {
+    pub fn of(earlier: &PreviousEntries) -> Self {
         let inherited = earlier.section(SECTION).filter_map(|it| serde_json::from_slice(it).ok());
         Self { inherited: inherited.collect(), ..Self::default() }
     }

@@ -37,11 +37,11 @@ const STACK: usize = 256 * 1024;
 /// A request to the role's thread.
 #[derive(Debug)]
 pub struct Call<Own> {
-    pub asked: ClientRequest<Own>,
+    pub request: ClientRequest<Own>,
     /// The author, if the request is a command.
     pub by: Option<String>,
     /// Receives the reply.
-    pub answer: SyncSender<Reply>,
+    pub reply_to: SyncSender<Reply>,
 }
 
 /// A client's request.
@@ -101,7 +101,7 @@ impl Clients {
         records: &Records,
     ) -> Option<Call<Own>> {
         loop {
-            let Call { asked: parsed, by, answer: sender } = match self.calls.try_recv().ok()? {
+            let Call { request: parsed, by, reply_to: sender } = match self.calls.try_recv().ok()? {
                 // The role was stalled and the client has reported a failure, so the command must not run now.
                 ClientMessage::Call(Call { by: Some(by), .. }, client) if has_hung_up(&client) => {
                     log::warn!("command not executed: {by} disconnected while waiting");
@@ -127,7 +127,7 @@ impl Clients {
                     }
                 },
             };
-            return Some(Call { asked: parsed, by, answer: sender });
+            return Some(Call { request: parsed, by, reply_to: sender });
         }
     }
 
@@ -228,7 +228,7 @@ fn serve(
             parsed => {
                 let message = |sender| {
                     ClientMessage::Call(
-                        Call { asked: parsed, by, answer: sender },
+                        Call { request: parsed, by, reply_to: sender },
                         Arc::clone(&client),
                     )
                 };
@@ -377,7 +377,7 @@ mod tests {
             matches!(read(&mut reader), Reply::Error(text) if text.contains("invalid request"))
         );
         let call = poll_until(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
-        let Call { asked: parsed, answer: sender, .. } = call.unwrap();
+        let Call { request: parsed, reply_to: sender, .. } = call.unwrap();
         let ClientRequest::Own(value) = parsed else { panic!("{parsed:?}") };
         let handover = RouterRequest::Handover { instance: "A".into(), deadline: None };
         assert_eq!(serde_json::from_value::<RouterRequest>(value).unwrap(), handover);

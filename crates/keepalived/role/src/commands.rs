@@ -32,7 +32,7 @@ pub enum RoleCommand {
     ReloadRefused,
     /// Stop gracefully.
     Stop,
-    /// An upgrade waits until check scripts have ended, and for [`Frame::part_is_ready_for_upgrade`].
+    /// An upgrade waits until check scripts have ended, and for [`Frame::finish_upgrade_step`].
     EndChecks,
     /// This process is about to be killed and replaced. Notify the peers that would otherwise detect the gap.
     Replaced,
@@ -104,7 +104,7 @@ impl Frame {
                 }
                 Ok(ToRole::Listen { addresses }) => self.add_sockets(addresses, descriptors),
                 Ok(ToRole::ReloadRefused { reason }) => {
-                    self.note(
+                    self.record_event(
                         Severity::Error,
                         None,
                         "reload-refused",
@@ -132,7 +132,7 @@ impl Frame {
                 }
                 Ok(ToRole::Name { name }) => sys::process::set_name(&name),
                 Ok(ToRole::Answer { id }) => {
-                    self.answers.push((id, descriptors.into_iter().next()));
+                    self.responses.push((id, descriptors.into_iter().next()));
                 }
                 Err(error) => log::warn!("unknown message from the supervisor: {error}"),
             }
@@ -191,7 +191,7 @@ impl Frame {
     }
 
     /// Records the generation of the active configuration. The same one may be applied again with newer lookup results.
-    pub fn runs(&mut self, generation: u64) {
+    pub fn set_generation(&mut self, generation: u64) {
         if generation != self.launch.generation {
             self.launch.generation = generation;
             self.config_time = Timestamp::now();
@@ -223,11 +223,11 @@ impl Frame {
                 .retain(|it| !matches!(it, FromRole::Session { name, .. } if name == changed));
         }
         self.unsent.push_back(message.clone());
-        self.send_waiting();
+        self.send_queued();
     }
 
     /// Sends the queued messages; `false` if some remain. A role that can fill its channel must call this repeatedly.
-    pub fn send_waiting(&mut self) -> bool {
+    pub fn send_queued(&mut self) -> bool {
         while let Some(message) = self.unsent.front() {
             let bytes = serde_json::to_vec(message).map_err(io::Error::from);
             match bytes.and_then(|bytes| self.channel.send(&bytes, &[])) {
@@ -262,7 +262,7 @@ impl Frame {
     }
 
     /// Timeout for the last scripts, FIFO lines and mails.
-    pub fn time_for_last_words(&self) -> Duration {
+    pub fn flush_timeout(&self) -> Duration {
         let left = self.killed_at.unwrap_or_default().saturating_sub(sys::clock::since_boot());
         left.saturating_sub(MARGIN).max(MIN_FLUSH_TIME)
     }

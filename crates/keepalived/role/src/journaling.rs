@@ -22,7 +22,7 @@ impl Frame {
             earlier: self.records.all(),
         };
         let journal = self.journal.insert(Journal::start(origin));
-        journal.call_webhooks(move || Ok(webhooks));
+        journal.configure_webhooks(move || Ok(webhooks));
         let store = self.launch.options.override_store.as_ref().map(|it| it.0.as_path());
         journal.relay_commands(store, &self.launch.config_file);
         self.record_start();
@@ -31,7 +31,7 @@ impl Frame {
     /// Applies the settings of the webhooks.
     pub fn set_up_webhooks(&self, config: Option<WebhookConfig>) {
         if let Some(journal) = &self.journal {
-            journal.call_webhooks(move || Ok(config));
+            journal.configure_webhooks(move || Ok(config));
         }
     }
 
@@ -75,7 +75,7 @@ impl Frame {
     }
 
     /// Logs and records an operator's command. `subject`: the instance concerned, if any.
-    pub fn tell_order(&mut self, subject: Option<&str>, command: &str, by: Option<String>) {
+    pub fn record_command(&mut self, subject: Option<&str>, command: &str, by: Option<String>) {
         let mut record =
             event(Timestamp::now(), Severity::Info, "order", format!("command: {command}"));
         record.subject = subject.map(str::to_owned);

@@ -78,7 +78,7 @@ pub struct Frame {
     pub sockets: Vec<(Address, OwnedFd)>,
     /// Responses to the role's queries ([`control::supervisor::FromRole::Ask`]) by query id: a connection, or a memfd
     /// with JSON.
-    pub answers: Vec<(u64, Option<OwnedFd>)>,
+    pub responses: Vec<(u64, Option<OwnedFd>)>,
     /// The sockets for the next reload.
     next_sockets: Vec<(Address, OwnedFd)>,
     channel: Channel,
@@ -125,7 +125,7 @@ impl Frame {
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             next_sockets: Vec::new(),
             channel,
             unsent: VecDeque::new(),

@@ -68,7 +68,7 @@ const UNUSED: u32 = 65533;
 /// Switches to the user `nobody`, without capabilities. `name` identifies the role in log messages.
 pub fn become_nobody(name: &str) {
     // A container may map only root. Dropping the capabilities is then the only protection.
-    if let Err(error) = sys::users::become_ids_apart(NOBODY, NOBODY, UNUSED) {
+    if let Err(error) = sys::users::become_ids_with_real_uid(NOBODY, NOBODY, UNUSED) {
         log::debug!("{name} cannot run as user nobody: {error}");
     }
     if let Err(error) = caps::keep_only(&[]) {

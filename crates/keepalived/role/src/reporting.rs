@@ -54,7 +54,7 @@ impl Frame {
     }
 
     /// Like [`Self::add_record`], for an event about routers.
-    pub fn add_record_of(&mut self, record: Record, routers: Routers) {
+    pub fn add_record_with_routers(&mut self, record: Record, routers: Routers) {
         let subject = record.subject.clone().unwrap_or_default();
         self.add(&subject, record, routers);
     }
@@ -76,7 +76,7 @@ impl Frame {
     }
 
     /// Logs, stores and publishes an event that happens now.
-    pub fn note(
+    pub fn record_event(
         &mut self,
         severity: Severity,
         subject: Option<&str>,

@@ -59,7 +59,7 @@ pub struct Store {
 
 /// The entries of an earlier process.
 #[derive(Debug, Default)]
-pub struct Earlier {
+pub struct PreviousEntries {
     log: Vec<u8>,
     entries: BTreeMap<EntryKey, Range<usize>>,
 }
@@ -82,7 +82,7 @@ impl Store {
     ///
     /// # Errors
     /// The store has a later format version, or writing failed: out of memory.
-    pub fn open(file: File) -> io::Result<(Self, Earlier)> {
+    pub fn open(file: File) -> io::Result<(Self, PreviousEntries)> {
         Format::RoleState.check(version(&file).unwrap_or(FIRST))?;
         let (begin, end, pending) = (HEADER_SIZE, HEADER_SIZE, Vec::new());
         let mut store = Self { file, begin, end, live: BTreeMap::new(), live_size: 0, pending };
@@ -99,7 +99,7 @@ impl Store {
         Ok((store, earlier))
     }
 
-    fn read(&mut self) -> Option<Earlier> {
+    fn read(&mut self) -> Option<PreviousEntries> {
         let mut header = [0; HEADER_SIZE as usize];
         self.file.read_exact_at(&mut header, 0).ok()?;
         let number = |at: usize| header[at..at + 8].try_into().ok().map(u64::from_le_bytes);
@@ -128,7 +128,7 @@ impl Store {
                 }
             }
         }
-        Some(Earlier { log, entries })
+        Some(PreviousEntries { log, entries })
     }
 
     fn insert_extent(&mut self, key: EntryKey, extent: Extent) {
@@ -221,7 +221,7 @@ impl Store {
     }
 }
 
-impl Earlier {
+impl PreviousEntries {
     /// The entries of a section, in order.
     pub fn section(&self, section: Section) -> impl Iterator<Item = &[u8]> {
         let keys = (section, 0)..=(section, u32::MAX);
@@ -246,7 +246,7 @@ fn push_entry_header(log: &mut Vec<u8>, length: u32, (section, index): EntryKey)
 mod tests {
     use super::*;
 
-    fn opened(file: &File) -> (Store, Earlier) {
+    fn opened(file: &File) -> (Store, PreviousEntries) {
         Store::open(file.try_clone().unwrap()).unwrap()
     }
 

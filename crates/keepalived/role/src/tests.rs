@@ -54,7 +54,7 @@ fn supervisor_commands_arrive_in_order_and_are_acknowledged() {
         panic!()
     };
     assert_eq!(sys::memfd::read_all(&configuration, 100).unwrap(), b"share");
-    frame.runs(2);
+    frame.set_generation(2);
     frame.reloaded(2, Ok(()));
     assert_eq!(supervisor.receive(), FromRole::Reloaded { generation: 2 });
     // A reload without a configuration does not reach the role.
@@ -79,9 +79,9 @@ fn stalled_supervisor_receives_latest_session_state_and_later_messages() {
     }
     frame.send(&session(true));
     frame.ready();
-    assert!(!frame.send_waiting());
+    assert!(!frame.send_queued());
     while matches!(supervisor.0.receive().unwrap(), Incoming::Message { .. }) {}
-    assert!(frame.send_waiting());
+    assert!(frame.send_queued());
     assert_eq!([supervisor.receive(), supervisor.receive()], [session(true), FromRole::Ready]);
 }
 
@@ -108,11 +108,11 @@ fn real_time_clients_get_replies_and_events_of_worker_threads() {
         frame.next_call::<RoleRequest>()
     };
     let call = send_request(&mut frame, r#"{"request":"status"}"#).unwrap();
-    assert_eq!(call.asked, ClientRequest::Common(Request::Status));
-    call.answer.send(Reply::State("fine".into())).unwrap();
+    assert_eq!(call.request, ClientRequest::Common(Request::Status));
+    call.reply_to.send(Reply::State("fine".into())).unwrap();
     let call = send_request(&mut frame, r#"{"request":"paint","color":"red"}"#).unwrap();
-    assert_eq!(call.asked, ClientRequest::Own(RoleRequest::Paint { color: "red".into() }));
-    call.answer.send(Reply::Done("red".into())).unwrap();
+    assert_eq!(call.request, ClientRequest::Own(RoleRequest::Paint { color: "red".into() }));
+    call.reply_to.send(Reply::Done("red".into())).unwrap();
     // The frame itself handles unknown requests and the event stream.
     assert!(send_request(&mut frame, r#"{"request":"handover","instance":"A"}"#).is_none());
     assert!(send_request(&mut frame, r#"{"request":"events"}"#).is_none());
@@ -132,9 +132,9 @@ fn real_time_clients_get_replies_and_events_of_worker_threads() {
 #[test]
 fn restored_records_precede_those_of_this_process() {
     let (mut before, ..) = frame(Options::default());
-    before.note(control::Severity::Info, Some("A"), "test", "first".into(), None);
+    before.record_event(control::Severity::Info, Some("A"), "test", "first".into(), None);
     let (mut frame, ..) = frame(Options::default());
-    frame.note(control::Severity::Info, Some("A"), "test", "second".into(), None);
+    frame.record_event(control::Severity::Info, Some("A"), "test", "second".into(), None);
     let first = before.records.all()[0].seq;
     frame.resume_records(before.records.all());
     let all: Vec<_> = frame.records.all().into_iter().map(|it| (it.seq, it.message)).collect();
@@ -147,6 +147,6 @@ fn stop_starts_once_and_leaves_time_to_flush() {
     let (mut frame, ..) = frame(Options::default());
     assert!(!frame.is_stopping());
     assert!(frame.begin_stop(Duration::from_secs(9)) && !frame.begin_stop(Duration::from_secs(99)));
-    let left = frame.time_for_last_words();
+    let left = frame.flush_timeout();
     assert!(frame.is_stopping() && left > Duration::from_secs(5) && left < Duration::from_secs(9));
 }

@@ -26,7 +26,7 @@ impl Frame {
         known: KnownTrackers,
         created: &[String],
     ) -> Result<(), StartError> {
-        if self.launch.goes_on() {
+        if self.launch.is_continuation() {
             config.reason = ConfigReason::Resume;
         } else if self.launch.generation > 1 {
             // The role was first started by a reload.
@@ -137,7 +137,7 @@ impl Frame {
 
     /// Call this when the check scripts have ended, and when the alerts were flushed. The supervisor is notified after
     /// both.
-    pub fn part_is_ready_for_upgrade(&mut self) {
+    pub fn finish_upgrade_step(&mut self) {
         self.pending_upgrade_steps = self.pending_upgrade_steps.saturating_sub(1);
         if self.pending_upgrade_steps == 0 {
             self.send(&FromRole::ChecksEnded);
@@ -151,8 +151,8 @@ impl Frame {
             match report {
                 Report::Tracker(report) => trackers.push(report),
                 Report::CheckOutput { .. }
-                | Report::ProxyLeaves { .. }
-                | Report::ProxyLeft
+                | Report::ProxyStopping { .. }
+                | Report::ProxyReleased
                 | Report::ProxyStoppedByScript
                 | Report::ProxyCrashLoop { .. } => {
                     self.failover_reports.push(report);
@@ -163,7 +163,7 @@ impl Frame {
         while let Some(report) = self.mailer.as_ref().and_then(Mailer::try_report) {
             self.mail_report(&report);
             if matches!(report, MailReport::Flushed { .. }) {
-                self.part_is_ready_for_upgrade();
+                self.finish_upgrade_step();
             }
         }
         trackers
@@ -192,11 +192,11 @@ impl Frame {
         match report {
             Report::Tracker(_)
             | Report::CheckOutput { .. }
-            | Report::ProxyLeaves { .. }
-            | Report::ProxyLeft
+            | Report::ProxyStopping { .. }
+            | Report::ProxyReleased
             | Report::ProxyStoppedByScript
             | Report::ProxyCrashLoop { .. } => {}
-            Report::ChecksEnded => self.part_is_ready_for_upgrade(),
+            Report::ChecksEnded => self.finish_upgrade_step(),
             Report::StopDelivered => self.awaits_stop = false,
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
@@ -204,7 +204,7 @@ impl Frame {
                     log::debug!("{subject}: {} done in {took:.1?}", program.display());
                 } else {
                     let text = format!("{subject}: {} {outcome}", program.display());
-                    self.note(
+                    self.record_event(
                         Severity::Warning,
                         record_subject(&subject),
                         "script-failed",
@@ -216,7 +216,7 @@ impl Frame {
             Report::ScriptDropped { subject, program, reason } => {
                 let text = format!("{subject}: {} was not run: {reason}", program.display());
                 let hint = "state changes occur faster than the scripts finish".to_owned();
-                self.note(
+                self.record_event(
                     Severity::Error,
                     record_subject(&subject),
                     "script-dropped",
@@ -266,7 +266,7 @@ impl Frame {
     pub(crate) fn mail_report(&mut self, report: &MailReport) {
         match report.level() {
             log::Level::Error => {
-                self.note(Severity::Error, None, "mail-failed", report.to_string(), None);
+                self.record_event(Severity::Error, None, "mail-failed", report.to_string(), None);
             }
             level => log::log!(level, "{report}"),
         }
@@ -277,7 +277,7 @@ impl Frame {
     pub fn end_threads(&mut self) {
         self.clients = None;
         self.send_deferred(|_| true);
-        let left = self.time_for_last_words();
+        let left = self.flush_timeout();
         if let Some(mailer) = &self.mailer {
             mailer.stop(left.min(MAIL_FLUSH_TIMEOUT));
         }

@@ -202,7 +202,7 @@ impl Agent {
                     self.connection = None;
                     self.tested.clear();
                 }
-                Output::Asked(message) => self.respond(&message).await,
+                Output::Request(message) => self.respond(&message).await,
                 Output::Opened => {
                     log::info!(
                         "SNMP: the master agent at {} accepted the registration",
@@ -210,12 +210,12 @@ impl Agent {
                     );
                     self.send_waiting();
                 }
-                Output::Trouble(reason) => log::warn!(
+                Output::Failed(reason) => log::warn!(
                     "SNMP: the master agent at {} is unavailable: {reason}. Retrying (snmpd needs \
                      `master agentx` in its configuration)",
                     self.master()
                 ),
-                Output::Taken(subtree) => log::warn!(
+                Output::AlreadyRegistered(subtree) => log::warn!(
                     "SNMP: the master agent refused to register {subtree}: another program, \
                      perhaps Keepalived, serves it"
                 ),
@@ -330,7 +330,7 @@ impl Agent {
             }
             _ => Err((error::PROCESSING, 0)),
         };
-        self.session.answer(request, values);
+        self.session.respond(request, values);
     }
 
     /// Handles TestSet: only the weights of real servers are writable.

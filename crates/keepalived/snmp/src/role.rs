@@ -99,8 +99,8 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, response) in frame.answers.drain(..) {
-            link.answered(id, response);
+        for (id, response) in frame.responses.drain(..) {
+            link.handle_response(id, response);
         }
     }
 }
@@ -126,7 +126,7 @@ async fn forward_events(
     sender: Sender<AgentInput>,
 ) {
     let started = control::Timestamp::now();
-    let (mut records, mut events) = Events::of(&link, role, 0).await;
+    let (mut records, mut events) = Events::subscribe(&link, role, 0).await;
     if records.is_empty() {
         // A role that is not running yet, as in an upgrade, sends its history when it starts.
         records = events.next(&link).await;

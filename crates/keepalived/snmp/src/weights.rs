@@ -56,11 +56,11 @@ impl Weight {
         let Reply::Servers(servers) = link.role(BALANCER, &states).await.ok()?? else {
             return None;
         };
-        let mut store = link.connect_by(SupervisorRequest::OverrideStore).await.ok()??;
+        let mut store = link.connect_with(SupervisorRequest::OverrideStore).await.ok()??;
         let mut change = async |change: Change| {
-            store.say(&change).await.ok()?;
+            store.send(&change).await.ok()?;
             let response =
-                tokio::time::timeout(change.timeout(), store.reply_by(overrides::service::parse))
+                tokio::time::timeout(change.timeout(), store.reply_with(overrides::service::parse))
                     .await;
             response
                 .ok()?

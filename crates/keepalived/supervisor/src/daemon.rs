@@ -72,7 +72,7 @@ use sys::signals::{Signal, Signals};
 use upgrade::{Predecessor, Upgrading};
 
 use crate::options::Options;
-use crate::reading::{self, Read};
+use crate::reading::{self, LoadedConfig};
 
 const SIGNALS: Token = Token(1);
 
@@ -165,7 +165,7 @@ pub(crate) struct Supervisor {
 
 /// Runs the daemon; returns its exit status.
 pub fn run(mut options: Options, planner: Planner) -> u8 {
-    sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
+    sys::signals::defer(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
     let predecessor = match process::upgrade::take_handover::<Predecessor>() {
         Ok(predecessor) => predecessor,
@@ -261,7 +261,7 @@ fn log_start(options: &Options) {
     let words: Vec<String> = std::env::args().map(|word| format!("'{word}'")).collect();
     log::info!("Command line: {}", words.join(" "));
     log::info!("Configuration file {}", options.config.display());
-    for text in &options.not_honoured {
+    for text in &options.ignored {
         log::warn!("{text}");
     }
     for word in &options.unexpected {
@@ -295,7 +295,7 @@ impl Supervisor {
     fn new(
         options: Options,
         planner: Planner,
-        read: &mut Read,
+        read: &mut LoadedConfig,
         directory: PathBuf,
         predecessor: Option<&Predecessor>,
     ) -> Result<Self, u8> {
@@ -339,7 +339,7 @@ impl Supervisor {
                 return Err(exit::OK);
             }
             // A disk error, or any error during an upgrade, must not stop the daemon.
-            Err(error) if error.is_of_disk() || predecessor.is_some() => {
+            Err(error) if error.is_disk_error() || predecessor.is_some() => {
                 log::error!("running without pid file {}: {error}", paths.pid.display());
                 None
             }
@@ -475,7 +475,7 @@ impl Supervisor {
     }
 
     /// Runs until the daemon stops.
-    fn run(mut self, read: Read) -> u8 {
+    fn run(mut self, read: LoadedConfig) -> u8 {
         let is_active = |role: &Role| role.start_at.is_some() || role.is_running();
         if !self.roles.iter().any(|role| is_active(role) && !role.kind.is_on_demand) {
             log::warn!(
@@ -486,7 +486,7 @@ impl Supervisor {
         let mut started = self.start_due();
         // The roles have their data; freeing the model takes a while.
         drop(read);
-        sys::memory::give_back();
+        sys::memory::release_unused();
         let mut ready = Vec::new();
         loop {
             started |= self.start_due();
@@ -573,7 +573,7 @@ impl Supervisor {
         {
             log::debug!("{error}");
         }
-        sys::memory::give_back();
+        sys::memory::release_unused();
         false
     }
 
@@ -609,7 +609,7 @@ impl Supervisor {
 
     fn handle_signals(&mut self) {
         while let Ok(Some(received)) = self.signals.read() {
-            let sender = || Some(sys::users::who(received.pid, received.uid));
+            let sender = || Some(sys::users::describe_process_user(received.pid, received.uid));
             match received.signal {
                 Signal::Interrupt if self.options.ignore_sigint => {}
                 Signal::Terminate | Signal::Interrupt => self.stop(sender()),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use control::Record;
 use control::api::{JournalRequest, MAX_REQUEST, Reply, Request};
-use control::journal::{APPLY, Entry, Wanted};
+use control::journal::{APPLY, Entry, ExcerptQuery};
 use control::supervisor::fd;
 use journal::{Tail, directory, of_proxies, path};
 use sorting::Arrange as _;
@@ -97,7 +97,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
 }
 
 fn stored(journals: &Journals) -> Vec<Record> {
-    let wanted = Wanted { most: Some(MAX_STORED), ..Wanted::default() };
+    let wanted = ExcerptQuery { most: Some(MAX_STORED), ..ExcerptQuery::default() };
     let mut records = records(journal::read_excerpt(&journals.streamed(), &wanted).entries);
     records.arrange_by_key(|record| record.seq);
     records
@@ -111,7 +111,7 @@ fn records(entries: Vec<Entry>) -> Vec<Record> {
 
 /// Writes the stored events after `after`, and then new ones until the console disconnects.
 fn follow(stream: &mut UnixStream, journals: &Journals, after: u64) -> io::Result<()> {
-    let tails = |path: PathBuf| (path.clone(), Tail::of(&path));
+    let tails = |path: PathBuf| (path.clone(), Tail::from_end(&path));
     let mut tails: BTreeMap<PathBuf, Tail> = journals.streamed().into_iter().map(tails).collect();
     let mut stored = stored(journals);
     // Events written between opening the tails and reading the stored ones appear in both.
@@ -128,8 +128,8 @@ fn follow(stream: &mut UnixStream, journals: &Journals, after: u64) -> io::Resul
         }
         for path in journals.streamed() {
             let tail =
-                tails.entry(path).or_insert_with_key(|path: &PathBuf| Tail::whole(Path::new(path)));
-            for record in records(tail.news()).into_iter().filter(|it| !known.contains(&it.seq)) {
+                tails.entry(path).or_insert_with_key(|path: &PathBuf| Tail::from_start(Path::new(path)));
+            for record in records(tail.read_new()).into_iter().filter(|it| !known.contains(&it.seq)) {
                 write(stream, &Reply::Event(record))?;
             }
         }
@@ -145,7 +145,7 @@ fn write(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use control::Severity;
-    use control::journal::{PROXY, What};
+    use control::journal::{PROXY, EntryContent};
     use journal::path;
 
     use super::*;
@@ -168,7 +168,7 @@ mod tests {
                 peer: None,
                 repeated: 0,
                 public: true,
-                what: What::Event(Record { seq, ..record }),
+                what: EntryContent::Event(Record { seq, ..record }),
             };
             serde_json::to_string(&entry).unwrap() + "\n"
         };

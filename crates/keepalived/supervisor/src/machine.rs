@@ -64,11 +64,11 @@ impl Environment for ThisMachine {
     }
 
     fn regex(&self, regex: &Pattern) -> Option<String> {
-        probe::regex::objection(regex)
+        probe::regex::pattern_error(regex)
     }
 
     fn tls_files(&self, tls: &tls::Settings) -> Option<tls::TlsFailure> {
-        tls.objection()
+        tls.load_error()
     }
 
     fn token(&self, path: &Path) -> Option<String> {
@@ -137,7 +137,7 @@ pub fn can_listen(mut address: SocketAddr) -> bool {
 }
 
 /// Whether programs can bind only to addresses that this machine has now.
-pub fn refuses_absent() -> bool {
+pub fn forbids_nonlocal_bind() -> bool {
     sys::sysctl::read("net/ipv4/ip_nonlocal_bind").is_ok_and(|value| value == "0")
 }
 
@@ -147,11 +147,11 @@ pub fn has_original(name: &str) -> bool {
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin"];
     let mut all = FOLDERS.iter().map(|folder| Path::new(folder).join(name));
     let Some(program) = all.find(|path| path.exists()) else { return false };
-    !is_ours(&program)
+    !is_standfast(&program)
 }
 
 /// Whether a file is Standfast, whatever its name.
-pub fn is_ours(program: &Path) -> bool {
+pub fn is_standfast(program: &Path) -> bool {
     // The kernel marks a running program whose file was replaced.
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     if name.trim_end_matches(" (deleted)") == "standfast" {

@@ -50,7 +50,7 @@ impl Tables {
 type Names = HashMap<(NameKind, String), u32>;
 
 impl NameTables for MachineNames {
-    fn look_in(&self, usr: Option<&Path>, etc: Option<&Path>) {
+    fn set_directories(&self, usr: Option<&Path>, etc: Option<&Path>) {
         let mut tables = self.0.borrow_mut();
         if (tables.usr.as_deref(), tables.etc.as_deref()) != (usr, etc) {
             let [usr, etc] = [usr, etc].map(|it| it.map(Path::to_owned));

@@ -171,7 +171,7 @@ pub struct Options {
     /// `-A`: instead of `snmp_socket`.
     pub snmp_socket: Option<String>,
     /// Accepted options without effect here, each with the reason.
-    pub not_honoured: Vec<String>,
+    pub ignored: Vec<String>,
     /// Words that are not options; Keepalived reports them and continues.
     pub unexpected: Vec<String>,
 }
@@ -221,7 +221,7 @@ pub fn parse(args: &[String]) -> Result<Action, Error> {
             "log-detail" => options.detail = options.detail.saturating_add(1),
             "log-facility" => match facility(value.as_deref().unwrap_or("")) {
                 Ok(number) => options.facility = number,
-                Err(warning) => options.not_honoured.push(warning),
+                Err(warning) => options.ignored.push(warning),
             },
             "no-syslog" => options.no_syslog = true,
             "log-file" => {
@@ -230,7 +230,7 @@ pub fn parse(args: &[String]) -> Result<Action, Error> {
             "flush-log-file" => options.flush_log = true,
             "umask" => match umask(value.as_deref().unwrap_or("")) {
                 Ok(mask) => options.umask = Some(mask),
-                Err(warning) => options.not_honoured.push(warning),
+                Err(warning) => options.ignored.push(warning),
             },
             "dont-release-vrrp" => options.keep_addresses = true,
             "dont-release-ipvs" => options.keep_services = true,
@@ -385,7 +385,7 @@ mod tests {
         assert_eq!(options("").facility, 3);
         for wrong in ["-S 8", "-S localx"] {
             let options = options(wrong);
-            assert_eq!((options.facility, options.not_honoured.len()), (3, 1), "{wrong}");
+            assert_eq!((options.facility, options.ignored.len()), (3, 1), "{wrong}");
         }
         assert_eq!(options("-u 999").umask, None);
         for mask in ["-u 022", "-u 18", "-u 0x12"] {

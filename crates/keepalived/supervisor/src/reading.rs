@@ -27,7 +27,7 @@ const PUBLISHED: &str = "standfast-text-1";
 
 /// The text of a configuration: enough to read it again when its files have changed or are gone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Text {
+pub struct ConfigText {
     /// The main file is the first.
     pub files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
@@ -36,7 +36,7 @@ pub struct Text {
     seed: Option<u64>,
 }
 
-impl Text {
+impl ConfigText {
     /// The files that the `include` patterns match now, but did not match when the text was read.
     pub fn new_includes(&self) -> impl Iterator<Item = String> {
         self.matches.iter().flat_map(|(pattern, before)| {
@@ -46,7 +46,7 @@ impl Text {
         })
     }
 
-    pub fn of(read: &Read) -> Self {
+    pub fn of(read: &LoadedConfig) -> Self {
         Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
     }
 
@@ -69,20 +69,20 @@ impl Text {
     }
 }
 
-/// A [`Text`] that is kept for the lifetime of a configuration. The contents of its files are compressed: they are
+/// A [`ConfigText`] that is kept for the lifetime of a configuration. The contents of its files are compressed: they are
 /// rarely needed, and may have megabytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PackedText {
     /// The text without the contents of its files.
-    metadata: Text,
+    metadata: ConfigText,
     contents: Vec<Box<[u8]>>,
     /// The total length of the files, in bytes.
     pub(crate) length: usize,
 }
 
 impl PackedText {
-    pub(crate) fn of(read: &Read) -> Self {
-        let mut metadata = Text::of(read);
+    pub(crate) fn of(read: &LoadedConfig) -> Self {
+        let mut metadata = ConfigText::of(read);
         let length = metadata.files.iter().map(|file| file.text.len()).sum();
         let pack = |file: &mut ConfigurationFile| {
             let (text, mut packed) = (std::mem::take(&mut file.text), Vec::new());
@@ -95,12 +95,12 @@ impl PackedText {
         Self { metadata, contents, length }
     }
 
-    /// Puts a copy into a memfd, where [`Text::of_daemon`] finds it as long as the result is kept.
+    /// Puts a copy into a memfd, where [`ConfigText::of_daemon`] finds it as long as the result is kept.
     pub(crate) fn publish(&self) -> Option<File> {
         sys::memfd::sealed(PUBLISHED, &postcard::to_stdvec(self).ok()?).ok()
     }
 
-    pub(crate) fn unpack(&self) -> Text {
+    pub(crate) fn unpack(&self) -> ConfigText {
         let mut text = self.metadata.clone();
         for (file, packed) in text.files.iter_mut().zip(&self.contents) {
             // The data was compressed by this program, so it is valid.
@@ -119,7 +119,7 @@ pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
 }
 
 /// A loaded configuration with its sources and findings.
-pub struct Read {
+pub struct LoadedConfig {
     pub model: Model,
     pub(crate) sources: SourceMap,
     matches: BTreeMap<String, Vec<String>>,
@@ -131,7 +131,7 @@ pub struct Read {
     unusable: Vec<String>,
 }
 
-impl Read {
+impl LoadedConfig {
     /// Why the configuration cannot be run, if so. Keepalived exits with status 2 in these cases.
     pub(crate) fn refusal(&self) -> Option<String> {
         let error = self.fatal_error().map(|it| Public::new(&self.sources).line(it));
@@ -180,18 +180,18 @@ pub fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
 
 /// The running system's files. The main file is read first, because it decides whether the
 /// configuration is readable at all.
-pub struct Opened<'a> {
+pub struct ConfigFiles<'a> {
     files: &'a dyn FileSystem,
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
     /// A stored text, whose files take precedence over those on disk.
-    stored: Text,
+    stored: ConfigText,
     matches: RefCell<BTreeMap<String, Vec<String>>>,
     /// Reading a large file needs much memory.
     _steps: Option<LargeSteps>,
 }
 
-impl<'a> Opened<'a> {
+impl<'a> ConfigFiles<'a> {
     /// Reads the main file.
     pub fn new(path: &Path) -> Result<Self, ReadError> {
         Self::within(&PlainFiles, path)
@@ -204,14 +204,14 @@ impl<'a> Opened<'a> {
             files,
             path: path.to_owned(),
             main: Cell::new(Some(text)),
-            stored: Text::default(),
+            stored: ConfigText::default(),
             matches: RefCell::default(),
             _steps: steps,
         })
     }
 
     /// Reads from a stored text; `None` if it has no file.
-    fn stored(text: Text) -> Option<Self> {
+    fn stored(text: ConfigText) -> Option<Self> {
         let path = PathBuf::from(&text.files.first()?.path);
         let steps = LargeSteps::to_read(text.files.iter().map(|file| file.text.len()).sum());
         let (main, matches) = (Cell::default(), RefCell::default());
@@ -227,7 +227,7 @@ impl<'a> Opened<'a> {
     }
 }
 
-impl FileSystem for Opened<'_> {
+impl FileSystem for ConfigFiles<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         if path == self.path
             && let Some(bytes) = self.main.take()
@@ -263,7 +263,7 @@ impl FileSystem for Opened<'_> {
 ///
 /// # Errors
 /// The main file cannot be read.
-pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
+pub fn read(path: &Path, options: &Options) -> Result<LoadedConfig, String> {
     read_from(&PlainFiles, path, options)
 }
 
@@ -271,20 +271,20 @@ pub(crate) fn read_from(
     files: &dyn FileSystem,
     path: &Path,
     options: &Options,
-) -> Result<Read, String> {
+) -> Result<LoadedConfig, String> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let opened = Opened::within(files, &absolute).map_err(|error| {
+    let opened = ConfigFiles::within(files, &absolute).map_err(|error| {
         format!("Unable to read configuration file {}: {error}", path.display())
     })?;
     Ok(read_opened(&opened, options))
 }
 
 /// Loads a stored text, regardless of the current state of its files; `None` if it has no file.
-pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
-    Some(read_opened(&Opened::stored(text)?, options))
+pub(crate) fn read_again(text: ConfigText, options: &Options) -> Option<LoadedConfig> {
+    Some(read_opened(&ConfigFiles::stored(text)?, options))
 }
 
-fn read_opened(opened: &Opened<'_>, options: &Options) -> Read {
+fn read_opened(opened: &ConfigFiles<'_>, options: &Options) -> LoadedConfig {
     let mut load = load_options(options.config_id.as_deref(), options.all_includes);
     load.seed = opened.stored.seed.unwrap_or(load.seed);
     let names = MachineNames::default();
@@ -306,7 +306,7 @@ fn read_opened(opened: &Opened<'_>, options: &Options) -> Read {
     read
 }
 
-fn once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Read {
+fn once(opened: &ConfigFiles<'_>, options: &LoadOptions, names: &MachineNames) -> LoadedConfig {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
     let matches = opened.matches.take();
     // A directory with one file per instance is empty on purpose once its last instance is removed.
@@ -324,7 +324,7 @@ fn once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Rea
     let usable: HashSet<&str> = lowered.model.vrrp.iter().map(|r| r.name.text.as_str()).collect();
     unusable.retain(|name| !usable.contains(name.as_str()));
     findings.extend(lowered.diagnostics);
-    Read {
+    LoadedConfig {
         model: lowered.model,
         sources,
         matches,
@@ -336,7 +336,7 @@ fn once(opened: &Opened<'_>, options: &LoadOptions, names: &MachineNames) -> Rea
 }
 
 /// Logs the errors. Advice is printed only by `standfast check`.
-pub(crate) fn log_findings(read: &Read) {
+pub(crate) fn log_findings(read: &LoadedConfig) {
     let public = Public::new(&read.sources);
     for finding in &read.findings {
         if finding.class == Class::Unnoticed && finding.severity == Severity::Advice {
@@ -379,11 +379,11 @@ mod tests {
         std::fs::write(at("more/b.conf"), router("B", 3)).unwrap();
         std::fs::write(at("more/c.conf"), router("C", 4)).unwrap();
         // Read twice: a text that was inherited in one upgrade must survive the next one too.
-        let second = read_again(Text::of(&first), &options).unwrap();
-        let third = read_again(Text::of(&second), &options).unwrap();
+        let second = read_again(ConfigText::of(&first), &options).unwrap();
+        let third = read_again(ConfigText::of(&second), &options).unwrap();
         assert_eq!(third.model.vrrp.len(), 2);
         assert_eq!(third.model.vrrp, first.model.vrrp);
         assert_eq!(files(&third.sources), files(&first.sources));
-        assert!(read_again(Text::default(), &options).is_none());
+        assert!(read_again(ConfigText::default(), &options).is_none());
     }
 }

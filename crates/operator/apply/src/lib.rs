@@ -256,6 +256,6 @@ fn dry_run() -> RunResult {
 
 /// The user who runs the command, and the host.
 fn operator() -> String {
-    let user = sys::users::who(std::process::id(), sys::users::own_ids().0);
+    let user = sys::users::describe_process_user(std::process::id(), sys::users::own_ids().0);
     format!("{user} on {}", supervisor::reading::host_id())
 }

@@ -396,7 +396,7 @@ impl Node {
         let text = format!("command: {command} of version {number} ({files})");
         let mut record = event(Timestamp::now(), Severity::Info, "order", text);
         record.cause = self.lock.as_ref().map(|(_, by)| format!("requested by {by}"));
-        journal.tell(record, 0);
+        journal.add_unnumbered(record, 0);
         journal.end();
     }
 }

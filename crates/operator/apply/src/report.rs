@@ -72,7 +72,7 @@ impl Report {
 
     /// Prints a line of progress. A closed output must not end the run.
     pub(super) fn progress(&self, text: &str) {
-        let line = terminal::harmless(text) + "\n";
+        let line = terminal::escape_controls(text) + "\n";
         let _ = match self.is_json {
             true => std::io::stderr().write_all(line.as_bytes()),
             false => std::io::stdout().write_all(line.as_bytes()),
@@ -126,7 +126,7 @@ impl Report {
         } else if result.exit_status() == 0 {
             self.progress(message);
         } else {
-            terminal::complain(&message);
+            terminal::print_error(&message);
         }
         result.exit_status()
     }

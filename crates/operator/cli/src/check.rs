@@ -16,7 +16,7 @@ use findings::render::{self, Style};
 use findings::repeated::repeated;
 use findings::source::SourceMap;
 use findings::{Finding, Language, Severity};
-use inspect::configuration::{Checked, Found, Scope, Texts, check, sort};
+use inspect::configuration::{Checked, Found, Scope, Texts, check, group_by_node};
 use inspect::terminal;
 use keepalived_conf::pair;
 
@@ -36,7 +36,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         return codes::explain(code);
     }
     let texts = Texts::default();
-    let Found { nodes, unreadable } = sort(&options.files, &texts);
+    let Found { nodes, unreadable } = group_by_node(&options.files, &texts);
     for (path, error) in &unreadable {
         eprintln!("{}: {error}", path.display());
     }
@@ -127,12 +127,12 @@ fn render_node(node: &Checked, output: Output) -> Vec<RenderedFindings> {
         ));
     }
     if let Some(file) = &node.proxy {
-        let all = std::iter::once(&file.path).chain(&file.more);
+        let all = std::iter::once(&file.path).chain(&file.extra_paths);
         let name = all.map(|it| it.display().to_string()).collect::<Vec<_>>().join(" and ");
         rendered.push(RenderedFindings::new(&name, &file.findings, &file.sources, output));
         names.push(name);
     }
-    if let Some(both) = node.together.as_ref().filter(|it| !it.findings.is_empty()) {
+    if let Some(both) = node.combined.as_ref().filter(|it| !it.findings.is_empty()) {
         rendered.push(RenderedFindings::new(
             &names.join(" with "),
             &both.findings,

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use control::daemon::{Done, Found, Health, RoleState, Status};
 use control::overview::{Kind, Nodes, Problem, Weight};
-use control::proxy::Named;
+use control::proxy::NameMatches;
 use control::snapshot::State;
 use control::{Snapshot, Timestamp, proxies};
-use diagnose::timeline::{Choice, Timeline};
+use diagnose::timeline::{EventFilter, Timeline};
 pub(crate) use inspect::api::{Api, Error, Target, encoded};
 use sorting::Arrange as _;
 
@@ -55,13 +55,13 @@ struct WithDrift<'a> {
 }
 
 fn nodes(api: &Api, limit: Duration) -> Result<Nodes, Error> {
-    api.ask("GET", "/v1/nodes", None::<&()>, limit)?.value(&[200])
+    api.request("GET", "/v1/nodes", None::<&()>, limit)?.value(&[200])
 }
 
 /// `standfast status`.
 pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
     let status: Status = api.read("/v1/status").map_err(|error| match error {
-        error if error.nobody_listens() && !proxies::running().is_empty() => {
+        error if error.is_daemon_absent() && !proxies::running().is_empty() => {
             let mut text = format!(
                 "{error}\n\
                  The proxy is running: use `standfast doctor` for its problems and `standfast top` \
@@ -88,7 +88,7 @@ pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
 /// plugin: 0 it works, 2 it does not, 3 the daemon does not respond.
 pub(crate) fn check(api: &Api, health_only: bool) -> (String, u8) {
     let health: Result<Health, Error> = api
-        .ask("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT)
+        .request("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT)
         .and_then(|response| response.value(&[200, 503]));
     let others = if health_only { Vec::new() } else { problems(api).unwrap_or_default() };
     let mut found: Vec<String> = (others.into_iter().filter(needs_operator))
@@ -120,7 +120,7 @@ fn needs_operator(problem: &Problem) -> bool {
 
 /// Whether a daemon responds, whatever its process name.
 pub(crate) fn responds(api: &Api) -> bool {
-    api.ask("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT).is_ok()
+    api.request("GET", "/v1/health", None::<&()>, HEALTH_TIMEOUT).is_ok()
 }
 
 /// All problems that this node's daemon and proxies report, worst first; then the drift in the group.
@@ -167,7 +167,7 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
         }
         out.push_str(&diagnose::text::balancing::status(balancing));
     }
-    if let Some(what) = status.daemon.idleness() {
+    if let Some(what) = status.daemon.idle_warning() {
         out.push_str(&format!("! {what}\n"));
     }
     for role in &status.daemon.roles {
@@ -261,7 +261,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
             Ok(found) => pretty(&found),
             // A proxy may run without the daemon.
             Err(error) => {
-                let mut named = Named::among(&proxies::running(), name).ok_or(error)?;
+                let mut named = NameMatches::find(&proxies::running(), name).ok_or(error)?;
                 // The state is useful even without the requests.
                 let _ = recent::complete(api, &mut named, name);
                 pretty(&named)
@@ -276,14 +276,14 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     let proxies = status.as_ref().map_or_else(|_| proxies::running(), |it| it.proxies.clone());
     let of_proxies = || {
         let state = explain_proxy::explain(&proxies, name, now(), &local_time)?;
-        let requests = Named::among(&proxies, name).map(|it| recent::explain(api, it, name));
+        let requests = NameMatches::find(&proxies, name).map(|it| recent::explain(api, it, name));
         Some(state + &requests.unwrap_or_default())
     };
     let hangs = proxies.iter().any(|it| it.silent);
     let status = match status {
         Ok(status) => status,
-        Err(error) if hangs && error.nobody_listens() => {
-            return of_proxies().ok_or_else(|| Error::Refused(proxies::SILENT.to_owned()));
+        Err(error) if hangs && error.is_daemon_absent() => {
+            return of_proxies().ok_or_else(|| Error::Refused(proxies::NOT_RESPONDING.to_owned()));
         }
         Err(error) => return of_proxies().ok_or(error),
     };
@@ -309,7 +309,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
                     "no proxy is running here, so its frontends, backends and servers were not \
                      searched"
                 }
-                _ if hangs => proxies::SILENT,
+                _ if hangs => proxies::NOT_RESPONDING,
                 _ => "the proxy has no frontend, backend or server with this name either",
             };
             let reason = || silent(&status).unwrap_or_else(|| format!("{reason}\n{of_proxy}"));
@@ -327,7 +327,7 @@ fn silent(status: &Status) -> Option<String> {
     let name = &role.name;
     let consequence = if name == "failover" { ", so other nodes take over" } else { "" };
     Some(match role.pid {
-        Some(pid) if sys::process::is_held(pid) => format!(
+        Some(pid) if sys::process::is_stopped(pid) => format!(
             "the {name} role is suspended: process {pid} was stopped by SIGSTOP or a \
              debugger{consequence}.\n\
              Resume it with kill -CONT {pid}"
@@ -343,7 +343,7 @@ fn now() -> Timestamp {
 }
 
 /// `standfast timeline`, as the daemon reports it.
-pub(crate) fn timeline(api: &Api, choice: &Choice) -> Result<String, Error> {
+pub(crate) fn timeline(api: &Api, choice: &EventFilter) -> Result<String, Error> {
     let mut target = "/v1/timeline?".to_owned();
     for (name, time) in [("since", choice.since), ("until", choice.until)] {
         if let Some(time) = time {

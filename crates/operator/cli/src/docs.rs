@@ -7,7 +7,7 @@ use clap::Parser as _;
 use findings::Severity;
 use findings::files::MemoryFiles;
 use haproxy_cfg::diagnostics::{Code, Consistency, Syntax, Usage};
-use keepalived_conf::checks::Elsewhere;
+use keepalived_conf::checks::NoEnvironment;
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 use supervisor::reading;
 
@@ -143,7 +143,7 @@ fn keepalived_examples_are_valid() {
         let path = Path::new("/keepalived.conf");
         let files = MemoryFiles::new().with(path, text);
         let loaded = keepalived_conf::load(&files, path, &reading::load_options(None, false));
-        let findings = inspect::configuration::judge(path, loaded, &Elsewhere).findings;
+        let findings = inspect::configuration::check_keepalived_conf(path, loaded, &NoEnvironment).findings;
         let counts = |it: &&keepalived_conf::diagnostic::Diagnostic| {
             let name = it.code.info().name;
             let is_wording = ["unknown-keyword", "unknown-word", "unknown-option"].contains(&name);

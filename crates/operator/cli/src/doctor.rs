@@ -40,19 +40,19 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let empty = Model::default();
     let model = checked.iter().find_map(|it| it.failover.as_ref()).map_or(&empty, |it| &it.model);
     let proxy = checked.iter().find_map(|it| it.proxy.as_ref()).and_then(|it| it.config.as_ref());
-    let mut snapshot = host::gather(model, proxy);
+    let mut snapshot = host::collect_snapshot(model, proxy);
     if proxy.is_none() && checked.iter().any(|it| it.proxy.is_some()) {
         snapshot
-            .unseen
+            .unchecked
             .extend(["proxy", "certificates"].map(|it| (it, "haproxy.cfg has errors".to_owned())));
     }
-    snapshot.daemon_answers = commands::responds(&options.daemon.api());
+    snapshot.daemon_responds = commands::responds(&options.daemon.api());
     if snapshot.original_daemon().is_some() {
         let why = "the original Keepalived is running: see journalctl -u keepalived";
-        snapshot.unseen.push(("state of virtual IPs", why.to_owned()));
+        snapshot.unchecked.push(("state of virtual IPs", why.to_owned()));
     }
     let problems = commands::problems(&options.daemon.api()).unwrap_or_else(|error| {
-        snapshot.unseen.push(("running daemon", error.to_string()));
+        snapshot.unchecked.push(("running daemon", error.to_string()));
         unresponsive_daemon(&error).into_iter().collect()
     });
     if !snapshot.barriers.is_empty() || problems.iter().any(|it| it.kind == Some(Kind::TwoMasters))
@@ -61,7 +61,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         let is_virtual = |ip: IpAddr| {
             model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip() == ip)
         };
-        snapshot.answers.retain(|it| !is_virtual(it.address.into()));
+        snapshot.address_probes.retain(|it| !is_virtual(it.address.into()));
     }
     let mut examination = machine::examine(&Subject { host: &snapshot, model, proxy });
     // Current problems come before potential ones.
@@ -88,9 +88,9 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     examination.findings.extend(checked.iter().flat_map(serious_warnings));
     examination.findings.arrange_by_key(|it| std::cmp::Reverse(it.severity));
     process::output::print(&if options.json {
-        json(&examination, &snapshot.unseen)
+        json(&examination, &snapshot.unchecked)
     } else {
-        text(&examination, &snapshot.unseen, terminal::colour(options.color))
+        text(&examination, &snapshot.unchecked, terminal::colour(options.color))
     });
     match examination.findings.first().map(|it| it.severity) {
         Some(Severity::Error) => FOUND,
@@ -164,7 +164,7 @@ fn errors(node: &Checked) -> Vec<HostFinding> {
     let proxy = node.proxy.as_ref().map(|it| {
         let count = it.findings.iter().filter(|it| is_error(it.severity)).count();
         // If there are several files, none can be checked on its own.
-        let command = match it.more.is_empty() {
+        let command = match it.extra_paths.is_empty() {
             true => format!("standfast check {}", it.path.display()),
             false => "standfast check".to_owned(),
         };
@@ -186,7 +186,7 @@ fn errors(node: &Checked) -> Vec<HostFinding> {
 /// Warnings about keepalived.conf that mean that this node does not serve its virtual IPs.
 fn serious_warnings(node: &Checked) -> Vec<HostFinding> {
     const CODES: [Code; 2] =
-        [Code::Setup(Setup::StrictSurprise), Code::Addresses(Addresses::SourceMissing)];
+        [Code::Setup(Setup::StrictDropsTraffic), Code::Addresses(Addresses::SourceMissing)];
     let Some(file) = &node.failover else { return Vec::new() };
     let finding = |finding: &Diagnostic| HostFinding {
         name: "configuration-warns",

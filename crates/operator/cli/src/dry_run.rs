@@ -38,7 +38,7 @@ pub(crate) fn run(options: TryOptions) -> u8 {
     match try_requests(options) {
         Ok(status) => status,
         Err(error) => {
-            terminal::complain(&error);
+            terminal::print_error(&error);
             INVALID
         }
     }

@@ -4,7 +4,7 @@ mod haproxy;
 
 use findings::meant::closest;
 use inspect::terminal::{WIDTH, indented};
-use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, Standing, Value, block, blocks};
+use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, KeywordStatus, Value, block, blocks};
 use sorting::Arrange as _;
 
 /// The preferred blocks for a keyword that several blocks have. The others follow in the order of the reference.
@@ -152,7 +152,7 @@ fn lines(block: &Block) -> String {
 
 fn each(block: &Block) -> String {
     let current =
-        |it: &&Keyword| matches!(it.standing, Standing::Current | Standing::Deprecated(_));
+        |it: &&Keyword| matches!(it.status, KeywordStatus::Current | KeywordStatus::Deprecated(_));
     block.keywords().filter(current).map(|it| indented(&syntax(it), 2) + &details(it, 6)).collect()
 }
 
@@ -165,17 +165,17 @@ fn details(keyword: &Keyword, indent: usize) -> String {
             facts.push(format!("{what}: {value}"));
         }
     }
-    if keyword.since == keepalived_conf::keywords::OURS {
+    if keyword.since == keepalived_conf::keywords::STANDFAST_ONLY {
         facts.push("Standfast only".to_owned());
     } else if !keyword.since.is_empty() {
         facts.push(format!("since Keepalived {}", keyword.since));
     }
-    match keyword.standing {
-        Standing::Deprecated(instead) => facts.push(format!("deprecated: use {instead}")),
-        Standing::Alias(of) => facts.push(format!("alias of {of}")),
-        Standing::Ignored(why) => facts.push(format!("no effect: {why}")),
-        Standing::Obsolete(advice) => facts.push(format!("obsolete: {advice}")),
-        Standing::Current => {}
+    match keyword.status {
+        KeywordStatus::Deprecated(instead) => facts.push(format!("deprecated: use {instead}")),
+        KeywordStatus::Alias(of) => facts.push(format!("alias of {of}")),
+        KeywordStatus::Ignored(why) => facts.push(format!("no effect: {why}")),
+        KeywordStatus::Obsolete(advice) => facts.push(format!("obsolete: {advice}")),
+        KeywordStatus::Current => {}
     }
     if !facts.is_empty() {
         text += &indented(&facts.join("; "), indent);

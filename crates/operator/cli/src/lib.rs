@@ -32,7 +32,7 @@ mod plan;
 mod timeline;
 
 use clap::Parser as _;
-use diagnose::timeline::Choice;
+use diagnose::timeline::EventFilter;
 use inspect::api::Error;
 use inspect::terminal::{self, Color};
 use process::output::print;
@@ -83,7 +83,7 @@ pub fn standfast() -> u8 {
     let print_result = |result: Result<String, Error>| match result {
         Ok(text) => print(&text),
         Err(error) => {
-            terminal::complain(&error);
+            terminal::print_error(&error);
             1
         }
     };
@@ -153,7 +153,7 @@ pub fn standfast() -> u8 {
         Command::Apply(options) => apply::apply(&options),
         Command::Rollback { force, rollout } => apply::rollback(&rollout, force),
         Command::Timeline { journals, with, since, until, instance, all, json, daemon } => {
-            let choice = Choice { since, until, name: instance, details: all };
+            let choice = EventFilter { since, until, name: instance, details: all };
             // A daemon adds the other nodes, and also serves users who may not read the files.
             let from_daemon = match json || !with.is_empty() || journals.are_named() {
                 true => None,
@@ -187,7 +187,7 @@ fn print_journal(result: Result<String, timeline::Error>) -> u8 {
     match result {
         Ok(text) => print(&text),
         Err(error) => {
-            terminal::complain(&error);
+            terminal::print_error(&error);
             1
         }
     }

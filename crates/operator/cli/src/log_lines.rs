@@ -105,9 +105,9 @@ fn termination_state(text: &str) -> Option<Explained> {
     let mut explained = Explained::new(format!("{text}: {}", ended.summary));
     if &text[..2] != "--" {
         explained.row("side", ended.side);
-        explained.row("when", ended.when);
+        explained.row("when", ended.phase);
     }
-    for (label, text) in [("limit", ended.limit), ("look at", ended.next)] {
+    for (label, text) in [("limit", ended.limit), ("look at", ended.hint)] {
         if !text.is_empty() {
             explained.row(label, text);
         }

@@ -10,7 +10,7 @@ use crate::arguments::live::PlanOptions;
 const CHANGES: u8 = 2;
 
 pub(crate) fn run(options: &PlanOptions) -> u8 {
-    sys::memory_limits::give_way();
+    sys::memory_limits::prefer_for_oom_kill();
     if options.json {
         process::output::reserve();
     }
@@ -19,11 +19,11 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
         match of_files(&options.files, Texts::default(), &options.daemon.api(), presentation) {
             Ok(plan) => plan,
             Err(Failure::Files(text)) => {
-                terminal::complain(&text.trim_end());
+                terminal::print_error(&text.trim_end());
                 return 1;
             }
             Err(Failure::Query(error)) => {
-                terminal::complain(&error);
+                terminal::print_error(&error);
                 return 1;
             }
         };

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use control::difference::compare;
 use control::format::Format;
-use control::journal::{Entry, What, name_apart, name_proxies};
+use control::journal::{Entry, EntryContent, disambiguate_nodes, unify_node_name};
 use control::{Severity, Timestamp};
-use diagnose::timeline::{Choice, Timeline};
+use diagnose::timeline::{EventFilter, Timeline};
 use journal::Contents;
 use supervisor::calendar::at_local;
 use sys::logging::Local;
@@ -75,12 +75,12 @@ impl Journals {
             all.add(read(path)?);
         }
         if self.files.is_empty() {
-            name_proxies(&mut all.entries);
+            unify_node_name(&mut all.entries);
         }
         let own = all.entries.len();
         for (number, path) in (2..).zip(additional) {
             let mut other = read(path)?;
-            name_apart(&all.entries[..own], &mut other.entries, &number.to_string());
+            disambiguate_nodes(&all.entries[..own], &mut other.entries, &number.to_string());
             all.add(other);
         }
         Ok(all)
@@ -91,7 +91,7 @@ impl Journals {
 pub(crate) fn timeline(
     journals: &Journals,
     additional: &[PathBuf],
-    choice: &Choice,
+    choice: &EventFilter,
     json: bool,
 ) -> Result<String, Error> {
     let journal = journals.read(additional)?;
@@ -110,7 +110,7 @@ pub(crate) fn text(timeline: &Timeline) -> String {
 }
 
 /// The events in the journal's format, which another node's `standfast timeline` can read.
-fn lines(entries: &[Entry], choice: &Choice) -> String {
+fn lines(entries: &[Entry], choice: &EventFilter) -> String {
     let mut out = String::new();
     for entry in entries {
         let Some(event) = entry.event() else { continue };
@@ -146,14 +146,14 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
     let mut recorded: HashMap<String, Vec<(Timestamp, Decision)>> = HashMap::new();
     for entry in journal.entries {
         match entry.what {
-            What::Input(input) => {
+            EntryContent::Input(input) => {
                 let known = inputs.entry(entry.node.clone()).or_insert_with(|| {
                     order.push(entry.node.clone());
                     Vec::new()
                 });
                 known.push(*input);
             }
-            What::Event(event) => {
+            EntryContent::Event(event) => {
                 if let (Some(name), Some(from), Some(to)) = (event.subject, event.from, event.to)
                     && (event.kind.as_str(), entry.role.as_str()) == ("transition", "failover")
                 {

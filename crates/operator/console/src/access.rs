@@ -117,7 +117,7 @@ pub(crate) fn check(
         return Err(denial(needed, given, client, head));
     }
     if matches!(needed, Right::Group | Right::Override | Right::Change)
-        && http::url::is_foreign(head)
+        && http::url::is_cross_site(head)
     {
         return Err(Problem::new(403, "cross-origin request refused")
             .hint("only pages from this server may make changes"));
@@ -247,7 +247,7 @@ mod tests {
     use http::Version;
     use keepalived_conf::api_settings::ApiSettings;
     use keepalived_conf::model::global::BackendToken;
-    use keepalived_conf::model::{Model, Outside, Secret};
+    use keepalived_conf::model::{Model, HostData, Secret};
 
     use super::*;
 
@@ -265,7 +265,7 @@ mod tests {
         model.global.api.token = Some("/all".into());
         let limited = |name: &str| BackendToken { file: "/ci".into(), backends: vec![name.into()] };
         model.global.api.backend_tokens = vec![limited("app"), limited("api")];
-        let mut known = Outside::default();
+        let mut known = HostData::default();
         known.keys.insert("/ci".into(), Ok(Secret::new("deploy")));
         known.keys.insert("/read".into(), Ok(Secret::new("reader")));
         known.keys.insert("/all".into(), Ok(Secret::new("owner")));

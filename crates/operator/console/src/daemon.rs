@@ -107,7 +107,7 @@ impl Link {
         command: &impl ApiRequest,
         by: &str,
     ) -> Result<String, Problem> {
-        let reply = self.role(role, &Attributed { order: command, by }).await;
+        let reply = self.role(role, &Attributed { command: command, by }).await;
         self.invalidate().await;
         match reply? {
             Reply::Done(text) => Ok(text),
@@ -163,8 +163,8 @@ impl Link {
     /// The state that a role reports, if it is running.
     async fn state(&self, role: &str) -> Option<Result<Reply, Error>> {
         let mut connection = self.roles.connect(role).await.ok()??;
-        let reply = timeout(ROLE_TIMEOUT, connection.ask(&Request::Status)).await;
-        Some(reply.unwrap_or(Err(Error::Late)))
+        let reply = timeout(ROLE_TIMEOUT, connection.request(&Request::Status)).await;
+        Some(reply.unwrap_or(Err(Error::RoleTimeout)))
     }
 
     /// The state of everything with its free text. Only for root.
@@ -233,11 +233,11 @@ impl Link {
         while proxies.len() < MAX_PROXIES
             && let number = proxies.len()
             && let Ok(Some(mut proxy)) =
-                self.roles.connect_by(SupervisorRequest::Proxy { number }).await
+                self.roles.connect_with(SupervisorRequest::Proxy { number }).await
         {
             let exchange = async {
-                proxy.say(request).await?;
-                proxy.reply_by(ProxyReply::parse).await
+                proxy.send(request).await?;
+                proxy.reply_with(ProxyReply::parse).await
             };
             let reply = timeout(limit, exchange).await.ok().and_then(Result::ok);
             proxies.push((reply, proxy));
@@ -250,9 +250,9 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let problem = |error: &Error| Self::new(503, error.to_string());
         match &error {
-            Error::Silent => problem(&error).hint("see the daemon's log for details"),
-            Error::Gone(_) => problem(&error).hint("try again"),
-            Error::Nothing | Error::Late => problem(&error),
+            Error::SupervisorTimeout => problem(&error).hint("see the daemon's log for details"),
+            Error::ConnectionLost(_) => problem(&error).hint("try again"),
+            Error::NoResult | Error::RoleTimeout => problem(&error),
             Error::Internal(cause) => internal(cause),
         }
     }

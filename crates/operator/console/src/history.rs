@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use control::api::{JournalRequest, Reply};
 use control::daemon::Status;
-use control::journal::{Entry, Excerpt, PROXY, Wanted};
+use control::journal::{Entry, Excerpt, PROXY, ExcerptQuery};
 use control::{Record, Timestamp};
-use diagnose::timeline::{Choice, Timeline};
+use diagnose::timeline::{EventFilter, Timeline};
 use sorting::Arrange as _;
 use tokio::sync::Mutex;
 
@@ -47,7 +47,7 @@ impl JournalCache {
             return Rc::clone(entries);
         }
         self.is_stale.set(false);
-        let wanted = Wanted { most: Some(PAGE_EVENTS), ..Wanted::default() };
+        let wanted = ExcerptQuery { most: Some(PAGE_EVENTS), ..ExcerptQuery::default() };
         let entries = excerpt(link, wanted).await.map(|it| it.entries).unwrap_or_default();
         let entries = Rc::new(entries);
         *read = Some((Instant::now(), Rc::clone(&entries)));
@@ -61,21 +61,21 @@ impl JournalCache {
 }
 
 /// Reads this node's journals.
-pub(crate) async fn excerpt(link: &Link, wanted: Wanted) -> Result<Excerpt, Problem> {
+pub(crate) async fn excerpt(link: &Link, wanted: ExcerptQuery) -> Result<Excerpt, Problem> {
     let reader = link.roles.connect(PROXY).await?;
     let mut reader = reader.ok_or_else(|| Problem::new(503, "the journals cannot be read"))?;
-    match reader.ask(&JournalRequest::Excerpt(wanted)).await? {
+    match reader.request(&JournalRequest::Excerpt(wanted)).await? {
         Reply::Excerpt(excerpt) => Ok(*excerpt),
         other => Err(unexpected(&other)),
     }
 }
 
 /// Parses the parameters of a request for an excerpt.
-pub(crate) fn wanted(request: &Request) -> Result<Wanted, Problem> {
+pub(crate) fn wanted(request: &Request) -> Result<ExcerptQuery, Problem> {
     let [since, until, most] = request.parameters(["since", "until", "most"])?;
     let most =
         most.map(|most| most.parse().map_err(|_| invalid_number("most", &most))).transpose()?;
-    Ok(Wanted { since: time("since", since)?, until: time("until", until)?, most })
+    Ok(ExcerptQuery { since: time("since", since)?, until: time("until", until)?, most })
 }
 
 /// The events of all nodes, grouped into incidents.
@@ -88,18 +88,18 @@ pub(crate) async fn timeline(
     let [since, until, name, details] =
         request.parameters(["since", "until", "name", "details"])?;
     let (since, until) = (time("since", since)?, time("until", until)?);
-    let wanted = Wanted { since, until, most: None };
+    let wanted = ExcerptQuery { since, until, most: None };
     let cached = link.status().await?;
     let Excerpt { mut entries, mut left_out, mut errors } = excerpt(link, wanted.clone()).await?;
-    let wanted = Wanted { most: Some(OTHER_NODE_EVENTS), ..wanted };
+    let wanted = ExcerptQuery { most: Some(OTHER_NODE_EVENTS), ..wanted };
     for (address, mut other) in neighbours.journals(&cached.status, node_client, &wanted).await {
-        control::journal::name_apart(&entries, &mut other.entries, &address.to_string());
+        control::journal::disambiguate_nodes(&entries, &mut other.entries, &address.to_string());
         other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
         left_out += other.left_out;
         errors.extend(other.errors.iter().map(|error| format!("node {address}, {error}")));
     }
-    let choice = Choice { since, until, name, details: details.is_some() };
+    let choice = EventFilter { since, until, name, details: details.is_some() };
     Ok(Timeline { left_out, errors, ..Timeline::of(entries, &choice) })
 }
 

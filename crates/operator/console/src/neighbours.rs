@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use control::Timestamp;
 use control::daemon::Status;
-use control::journal::{Excerpt, SHARE, Wanted};
+use control::journal::{Excerpt, MAX_EVENTS_PER_ROLE, ExcerptQuery};
 use control::overview::{Node, Router};
 use control::snapshot::{Instance, Peer, State};
 use sorting::Arrange as _;
@@ -115,9 +115,9 @@ impl Neighbours {
         self: &Rc<Self>,
         status: &Status,
         node_client: &QuerySettings,
-        wanted: &Wanted,
+        wanted: &ExcerptQuery,
     ) -> Vec<(IpAddr, Excerpt)> {
-        let mut target = format!("/v1/journal?most={}", wanted.most.unwrap_or(SHARE));
+        let mut target = format!("/v1/journal?most={}", wanted.most.unwrap_or(MAX_EVENTS_PER_ROLE));
         for (name, time) in [("since", wanted.since), ("until", wanted.until)] {
             if let Some(time) = time {
                 target.push_str(&format!("&{name}={}", time.micros as f64 / 1e6));

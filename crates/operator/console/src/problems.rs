@@ -9,7 +9,7 @@ use control::drift::ChangedFiles;
 use control::journal::{DIED, Entry, STOPPED, STOPPING};
 use control::overview::{Kind, Problem, Weight};
 use control::proxy::{Backend, Failures, Outage, PeerLink, ProxyStatus, ServedCertificate, Server};
-use control::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
+use control::snapshot::{Announcement, AnnouncementState, Snapshot, State, Tracker};
 use control::{Timestamp, journal, termination};
 use diagnose::attention;
 use sorting::Arrange as _;
@@ -142,7 +142,7 @@ fn problem(weight: Weight, subject: &str, what: impl Into<String>) -> Problem {
 
 fn daemon(status: &Status, found: &mut Vec<Problem>) {
     // Next to a proxy, the daemon may run only to serve the status page.
-    if let Some(what) = status.daemon.idleness().filter(|_| status.proxies.is_empty()) {
+    if let Some(what) = status.daemon.idle_warning().filter(|_| status.proxies.is_empty()) {
         let command = "standfast check".to_owned();
         found.push(Problem { command, ..problem(Weight::Degraded, "", what) });
     }
@@ -192,7 +192,7 @@ fn announcement(of: &Announcement, found: &mut Vec<Problem>) {
     let (weight, what, why, command) = if of.withdrawn_by_operator {
         let undo = format!("standfast handover {} --undo", of.name);
         (Weight::Intended, "withdrawn", "an operator withdrew it".to_owned(), undo)
-    } else if of.state == Reach::Withdrawn {
+    } else if of.state == AnnouncementState::Withdrawn {
         // Only the routers know whether other nodes serve the address.
         let why = of.faults.iter().chain(&of.waiting_for).cloned().collect::<Vec<_>>().join("; ");
         (Weight::Degraded, "not announced to the routers", why, explain)
@@ -490,7 +490,7 @@ fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec
         let since = now.micros.saturating_sub(u64::from(it.first) * 1_000_000);
         found.push(Problem {
             why: it.how_often(),
-            remedy: it.next().to_owned(),
+            remedy: it.hint().to_owned(),
             command: format!("standfast explain {subject}"),
             since: Some(Timestamp::from_micros(since)),
             ..problem(weight, subject, it.what())
@@ -665,7 +665,7 @@ mod tests {
             peer: None,
             repeated: 0,
             public: true,
-            what: journal::What::Event(::journal::event(
+            what: journal::EntryContent::Event(::journal::event(
                 now,
                 control::Severity::Info,
                 kind,

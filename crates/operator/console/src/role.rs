@@ -110,8 +110,8 @@ async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io
                 | RoleCommand::Session { .. } => {}
             }
         }
-        for (id, with) in frame.answers.drain(..) {
-            console.link.roles.answered(id, with);
+        for (id, with) in frame.responses.drain(..) {
+            console.link.roles.handle_response(id, with);
         }
     }
 }

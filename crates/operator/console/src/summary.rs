@@ -69,7 +69,7 @@ fn announced(of: &Announcement) -> impl Iterator<Item = Announced> {
     of.addresses.iter().map(|item| Announced {
         name: of.name.clone(),
         address: item.address().to_owned(),
-        announced: of.is_heard() && item.set,
+        announced: of.reaches_routers() && item.set,
         since: of.since,
     })
 }

@@ -26,6 +26,6 @@ pub mod timeline;
 mod watched;
 
 pub use codes::{Both, Code, Finding, Group, Node as NodeCode};
-pub use node::{Failover, Files, Proxy, Report, Surroundings, check};
+pub use node::{Failover, Files, Proxy, Report, LocalHost, check};
 pub use nodes::compare;
 pub use watched::{Watched, watched};

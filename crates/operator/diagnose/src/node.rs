@@ -44,11 +44,11 @@ pub struct Files<'a> {
 
 /// Facts about the machine that the files are for.
 #[derive(Clone, Copy, Default)]
-pub struct Surroundings<'a> {
+pub struct LocalHost<'a> {
     /// Tests whether the machine has an address; `None`: the files are for another machine.
-    pub has: Option<&'a dyn Fn(IpAddr) -> bool>,
+    pub has_address: Option<&'a dyn Fn(IpAddr) -> bool>,
     /// HAProxy itself is installed, and `ip_nonlocal_bind` is off.
-    pub refuses_absent: bool,
+    pub needs_nonlocal_bind: bool,
 }
 
 /// Findings, and the text of all files that they point into.
@@ -60,7 +60,7 @@ pub struct Report {
 
 /// Checks the files of a node against each other. Findings about a single file are not repeated.
 #[must_use]
-pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Report {
+pub fn check(files: &Files<'_>, around: LocalHost<'_>) -> Report {
     let mut sources = SourceMap::new();
     let subject = Subject {
         model: files.failover.model,
@@ -89,7 +89,7 @@ struct Subject<'a> {
     failover: Shift,
     /// The offset of haproxy.cfg in the joined sources.
     proxy: Shift,
-    around: Surroundings<'a>,
+    around: LocalHost<'a>,
 }
 
 /// One address of a `bind` line.
@@ -190,7 +190,7 @@ impl<'a> Subject<'a> {
 
     /// Addresses of `bind` lines that this machine will never have.
     fn unknown_addresses(&self, sources: &SourceMap, found: &mut Vec<Finding>) {
-        let Some(has) = self.around.has else { return };
+        let Some(has) = self.around.has_address else { return };
         let mut reported: Vec<IpAddr> = Vec::new();
         for Listener { bind, address } in self.listeners() {
             let ip = address.ip();
@@ -215,7 +215,7 @@ impl<'a> Subject<'a> {
                     finding = finding
                         .help(format!("did you mean the virtual IP {near}?"))
                         .suggest(location.part(at, written.len()), near)
-                        .unsure();
+                        .needs_review();
                 }
                 _ if !virtual_ips.is_empty() => {
                     let all = virtual_ips.iter().take(MAX_LISTED).cloned().collect::<Vec<_>>();
@@ -229,7 +229,7 @@ impl<'a> Subject<'a> {
 
     /// HAProxy does not start on a BACKUP without `ip_nonlocal_bind` or `transparent`.
     fn absent_on_backup(&self, found: &mut Vec<Finding>) {
-        if !self.around.refuses_absent {
+        if !self.around.needs_nonlocal_bind {
             return;
         }
         let needs = |it: &Listener<'_>| !it.bind.transparent && self.moves(it.address.ip());
@@ -397,7 +397,7 @@ impl<'a> Subject<'a> {
         }
         let local = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])];
         let target = match ip {
-            Some(ip) if !ip.is_loopback() && !self.around.has.is_some_and(|has| has(ip)) => {
+            Some(ip) if !ip.is_loopback() && !self.around.has_address.is_some_and(|has| has(ip)) => {
                 return None;
             }
             Some(ip) => vec![ip],

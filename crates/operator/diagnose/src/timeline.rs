@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// Selects events from the journals.
 #[derive(Clone, Debug, Default)]
-pub struct Choice {
+pub struct EventFilter {
     /// Only events at or after this time.
     pub since: Option<Timestamp>,
     /// Only events at or before this time.
@@ -86,7 +86,7 @@ pub struct Moment {
 
 impl Timeline {
     /// Builds a timeline from journals. The entries of each role must be in the order in which they were written.
-    pub fn of(entries: Vec<Entry>, choice: &Choice) -> Self {
+    pub fn of(entries: Vec<Entry>, choice: &EventFilter) -> Self {
         let mut nodes: Vec<String> = Vec::new();
         for entry in &entries {
             if !nodes.contains(&entry.node) {

@@ -60,12 +60,12 @@ pub enum Error {
     Refused(String),
     /// The awaited result cannot occur any more.
     #[error("{0}")]
-    InVain(String),
+    Unattainable(String),
 }
 
 impl Error {
     /// Whether the error means that no daemon is running.
-    pub fn nobody_listens(&self) -> bool {
+    pub fn is_daemon_absent(&self) -> bool {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         matches!(self, Self::Connect { error, .. } if matches!(error.kind(), NotFound | ConnectionRefused))
     }
@@ -116,7 +116,7 @@ pub struct Running {
 pub fn running(api: &Api) -> Result<Running, Error> {
     match api.read("/v1/status") {
         Ok(status) => Ok(Running { status, configuration: api.read("/v1/configuration")? }),
-        Err(error) if error.nobody_listens() => match proxies::running() {
+        Err(error) if error.is_daemon_absent() => match proxies::running() {
             proxies if !proxies.is_empty() => {
                 let status = Status { proxies, ..Status::default() };
                 let proxies = proxies::configurations()?;
@@ -132,7 +132,7 @@ pub fn running(api: &Api) -> Result<Running, Error> {
 /// The state of this machine. Without a daemon it has only the proxies, if any run.
 pub fn local_status(api: &Api) -> Result<Status, Error> {
     match api.read("/v1/status") {
-        Err(error) if error.nobody_listens() => {
+        Err(error) if error.is_daemon_absent() => {
             Ok(Status { proxies: proxies::running(), ..Status::default() })
         }
         result => result,

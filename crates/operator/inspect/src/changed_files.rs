@@ -16,7 +16,7 @@ use findings::files::{FileSystem as _, ReadError, RealFiles};
 use keepalived_conf::digest_of_lines;
 use keepalived_conf::files::read_main;
 use manifest::{Cache, Entry, Kind, Manifest};
-use supervisor::reading::Text;
+use supervisor::reading::ConfigText;
 
 /// With more files than this, a result is reused for [`REUSE`].
 const MANY_FILES: usize = 1000;
@@ -71,13 +71,13 @@ fn is_applying() -> bool {
 
 /// keepalived.conf and its includes.
 struct DaemonFiles {
-    text: Text,
+    text: ConfigText,
     loaded: Vec<Entry>,
     on_disk: Cache<Result<String, ReadError>>,
 }
 
 impl DaemonFiles {
-    fn new(text: Text) -> Self {
+    fn new(text: ConfigText) -> Self {
         let loaded = text.files.iter().map(|file| Entry {
             digest: Some(digest_of_lines(&keepalived_conf::bytes::of_text(&file.text)).to_string()),
             ..Entry::absent(file.path.clone().into(), Kind::Configuration)
@@ -113,7 +113,7 @@ mod tests {
         std::fs::write(at("a.conf"), "global_defs {\n}\n").unwrap();
         std::fs::write(at("b.conf"), "global_defs {\n}\n").unwrap();
         let options = Options { config: at("main"), ..Options::default() };
-        let text = Text::of(&supervisor::reading::read(&options.config, &options).unwrap());
+        let text = ConfigText::of(&supervisor::reading::read(&options.config, &options).unwrap());
         let mut files = DaemonFiles::new(text);
         let mut changed = || {
             let paths = files.changed();

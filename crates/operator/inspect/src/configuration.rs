@@ -14,8 +14,8 @@ mod texts;
 
 use std::path::PathBuf;
 
-pub use self::files::{Checked, Scope, check, check_for, judge};
-pub use self::nodes::{Found, Node, is_haproxy, sort};
+pub use self::files::{Checked, Scope, check, check_for, check_keepalived_conf};
+pub use self::nodes::{Found, Node, is_haproxy, group_by_node};
 pub use self::process::Process;
 pub use self::texts::{CheckEnvironment, Texts};
 
@@ -30,6 +30,6 @@ pub(crate) fn read_from(
     texts: &Texts,
     scope: &Scope<'_>,
 ) -> (Vec<Checked>, Found) {
-    let found = nodes::sort(paths, texts);
+    let found = nodes::group_by_node(paths, texts);
     (found.nodes.iter().map(|it| files::check(it, texts, scope)).collect(), found)
 }

@@ -5,7 +5,7 @@ mod snapshot;
 mod system;
 mod variables;
 
-pub use self::snapshot::gather;
+pub use self::snapshot::collect_snapshot;
 pub use self::system::{
     full_folders, idle_proxy_service, runs_only_original, runs_original_proxy, runs_own_proxy,
 };

@@ -9,7 +9,7 @@ use journal::webhook::WebhookConfig;
 use keepalived_conf::model::Model;
 use proxy_master::KeepalivedFile;
 use supervisor::names::MachineNames;
-use supervisor::reading::{self, Opened};
+use supervisor::reading::{self, ConfigFiles};
 
 use crate::services;
 
@@ -29,7 +29,7 @@ fn virtual_ips(path: &Path) -> BTreeSet<IpAddr> {
 }
 
 fn model(path: &Path) -> Result<Model, ReadError> {
-    let opened = Opened::new(path)?;
+    let opened = ConfigFiles::new(path)?;
     let tree =
         opened.load(&reading::load_options(services::config_id(path).as_deref(), false)).tree;
     Ok(keepalived_conf::lower::consume(tree, &MachineNames::default()).model)

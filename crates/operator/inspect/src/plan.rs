@@ -30,7 +30,7 @@ use control::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status}
 use control::inputs::LoadedConfiguration;
 use control::proxy::ProxyStatus;
 use findings::files::{FileSystem as _, MemoryFiles, RealFiles};
-use findings::render::{Style, group, shown, whole};
+use findings::render::{Style, group, mask_lines, mask_file};
 use findings::repeated::repeated;
 use findings::source::{SourceFile, SourceMap, Span};
 use findings::{Language, Public, Severity};
@@ -234,14 +234,14 @@ pub fn of_files(
     let mut running = api::running(api);
     if let Ok(Running { status, .. }) = &mut running
         && status.proxies.iter().any(|it| it.silent)
-        && let all = control::proxies::running_slowly()
+        && let all = control::proxies::running_with_long_timeout()
         && all.len() == status.proxies.len()
     {
         status.proxies = all;
     }
     let id = running.as_ref().ok().and_then(|it| it.configuration.config_id.as_deref());
     let scope = Scope { elsewhere: false, config_id: id, for_reload: true };
-    let found = configuration::sort(paths, &texts);
+    let found = configuration::group_by_node(paths, &texts);
     let read = |path: Option<&Path>| {
         control::proxies::loaded(proxy_of(Some(path?), running.as_ref().ok()?)?.pid)
     };
@@ -399,7 +399,7 @@ fn known_errors(running: &Configuration) -> Vec<String> {
     let Some((main, loaded)) = load(&running.files, running.config_id.as_deref()) else {
         return Vec::new();
     };
-    let findings = configuration::judge(main, loaded, &ThisMachine::default()).findings.into_iter();
+    let findings = configuration::check_keepalived_conf(main, loaded, &ThisMachine::default()).findings.into_iter();
     findings.filter(|it| it.severity == Severity::Error).map(|it| it.message).collect()
 }
 
@@ -455,7 +455,7 @@ fn of_proxy(
                     &CheckEnvironment { texts: &Texts::default(), elsewhere: false },
                 )
             };
-            (proxy, outline(&texts.files), outline(&files(&config.sources, shown::<HaProxy>)))
+            (proxy, outline(&texts.files), outline(&files(&config.sources, mask_lines::<HaProxy>)))
         }
         _ => {
             let unknown = |why| {
@@ -500,7 +500,7 @@ fn proxy_of<'r>(path: Option<&Path>, running: &'r Running) -> Option<&'r ProxySt
 
 /// The files with masked passwords, as the API reports them.
 fn masked<L: Language>(sources: &SourceMap) -> Vec<ConfigurationFile> {
-    files(sources, whole::<L>)
+    files(sources, mask_file::<L>)
 }
 
 fn files(sources: &SourceMap, text: fn(&str) -> String) -> Vec<ConfigurationFile> {
@@ -520,7 +520,7 @@ fn failover(running: &Configuration, new: &[ConfigurationFile], status: &Status)
     }
     let mask = |it: &ConfigurationFile| ConfigurationFile {
         path: it.path.clone(),
-        text: whole::<Keepalived>(&it.text),
+        text: mask_file::<Keepalived>(&it.text),
     };
     between_files(old, &new.iter().map(mask).collect::<Vec<_>>(), id, status, Vec::new())
 }

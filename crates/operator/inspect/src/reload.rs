@@ -18,8 +18,8 @@ pub fn reload(target: Target, dry_run: bool, presentation: Presentation) -> Resu
     let body = json!({ "dry_run": dry_run });
     let api = target.api()?;
     let started = Timestamp::now();
-    let response = api.ask_steadily("POST", "/v1/reload", Some(&body), TIMEOUT).map_err(
-        |error| match error.nobody_listens() {
+    let response = api.request_idempotent("POST", "/v1/reload", Some(&body), TIMEOUT).map_err(
+        |error| match error.is_daemon_absent() {
             true => Error::Refused(format!("{}{error}", proxy_reload_warning())),
             false => error,
         },
@@ -57,7 +57,7 @@ pub fn reload(target: Target, dry_run: bool, presentation: Presentation) -> Resu
             let effects = changes.map_or(String::new(), |it| plan::text(&it, presentation));
             Ok(format!("{output}{effects}the reload would be accepted\n"))
         }
-        (Some(reason), _) if incomplete => Err(Error::InVain(format!(
+        (Some(reason), _) if incomplete => Err(Error::Unattainable(format!(
             "{output}generation {generation} was accepted, but {reason}"
         ))),
         (Some(reason), _) => Err(Error::Refused(format!(

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-pub use process::output::{allow_colours, harmless};
+pub use process::output::{allow_colours, escape_controls};
 use serde::{Deserialize, Serialize};
 
 /// The maximum line width in columns, also for output to a file or a pipe.
@@ -73,8 +73,8 @@ pub fn painted(text: &str, colour: u8, on: bool) -> String {
 }
 
 /// Writes an error to standard error, without the control characters that a daemon or a file may have put into it.
-pub fn complain(error: &dyn std::fmt::Display) {
-    eprintln!("{}", harmless(&error.to_string()));
+pub fn print_error(error: &dyn std::fmt::Display) {
+    eprintln!("{}", escape_controls(&error.to_string()));
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
 use crate::meter::Meter;
 use crate::narrator::Narrator;
-use crate::own::Own;
+use crate::own::UserSetup;
 use crate::scenario::Scenario;
 use crate::subject::Subject;
 use crate::{LabError, Namespace};
@@ -64,7 +64,7 @@ pub fn run(
 
 /// As [`run`], with the user's own files. `about` describes how the lab differs from the user's network.
 pub fn run_own(
-    setup: &Own,
+    setup: &UserSetup,
     about: &str,
     subjects: [&Subject; 2],
     input: &mut dyn BufRead,

@@ -22,7 +22,7 @@ pub struct File {
     pub path: String,
     pub text: String,
     /// `None` if the original is world-readable.
-    pub guard: Option<Guard>,
+    pub guard: Option<Ownership>,
 }
 
 impl File {
@@ -41,13 +41,13 @@ impl File {
 
 /// The owner and mode of a copy that is not world-readable.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Guard {
+pub struct Ownership {
     uid: u32,
     gid: u32,
     mode: u32,
 }
 
-impl From<&Metadata> for Guard {
+impl From<&Metadata> for Ownership {
     /// Takes the original file, or the directory that hides it. Users who may enter that directory may read the copy.
     fn from(original: &Metadata) -> Self {
         let mode = original.mode();
@@ -72,7 +72,7 @@ pub struct Node {
 
 /// The user's two nodes, and the network that they expect.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Own {
+pub struct UserSetup {
     /// n1 and n2.
     pub nodes: [Node; 2],
     /// The number of networks that both are in: 1 or 2.
@@ -83,7 +83,7 @@ pub struct Own {
     pub servers: Vec<SocketAddr>,
 }
 
-impl Own {
+impl UserSetup {
     /// Builds the machines and starts everything. The process must be in a sandbox ([`crate::enter`]).
     pub fn build(&self, subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
         let proxies = [subjects[0].proxy()?, subjects[1].proxy()?];
@@ -172,7 +172,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for (mode, copy) in [(0o710, 0o640), (0o750, 0o640), (0o740, 0o600), (0o700, 0o600)] {
             fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
-            assert_eq!(Guard::from(&folder.path().metadata().unwrap()).mode, copy, "{mode:o}");
+            assert_eq!(Ownership::from(&folder.path().metadata().unwrap()).mode, copy, "{mode:o}");
         }
     }
 }

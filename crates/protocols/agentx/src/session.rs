@@ -46,14 +46,14 @@ pub enum Output {
     Send(Vec<u8>),
     /// Close the connection.
     Disconnect,
-    /// A request from the master. The caller must call [`Session::answer`].
-    Asked(Message),
+    /// A request from the master. The caller must call [`Session::respond`].
+    Request(Message),
     /// The master has opened the session.
     Opened,
     /// The session could not be opened or was lost, for this reason. Reported once until it is open again.
-    Trouble(String),
+    Failed(String),
     /// Another session has registered this subtree. Reported once.
-    Taken(Oid),
+    AlreadyRegistered(Oid),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,7 +177,7 @@ impl Session {
     }
 
     /// Responds to a request with the values, or with an [`error`] and the index of the variable that caused it.
-    pub fn answer(&mut self, request: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
+    pub fn respond(&mut self, request: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
         let (error, index, values) = match values {
             Ok(values) => (error::NONE, 0, values),
             Err((error, index)) => (error, index, Vec::new()),
@@ -246,7 +246,7 @@ impl Session {
                 self.handle_response(session, packet, error, now);
             }
             Body::Close(_) => self.fail("it closed the session", now),
-            body => self.output.push_back(Output::Asked(Message { body, ..message })),
+            body => self.output.push_back(Output::Request(Message { body, ..message })),
         }
     }
 
@@ -281,7 +281,7 @@ impl Session {
             (error::NONE, None) | (_, Some(_)) => {}
             (_, None) => {
                 self.taken.push(subtree.clone());
-                self.output.push_back(Output::Taken(subtree));
+                self.output.push_back(Output::AlreadyRegistered(subtree));
             }
         }
     }
@@ -289,7 +289,7 @@ impl Session {
     fn fail(&mut self, reason: &str, now: Duration) {
         self.output.push_back(Output::Disconnect);
         if !std::mem::replace(&mut self.is_failure_reported, true) {
-            self.output.push_back(Output::Trouble(reason.to_owned()));
+            self.output.push_back(Output::Failed(reason.to_owned()));
         }
         self.state = State::Disconnected { until: now + self.retry_delay };
         self.retry_delay = (2 * self.retry_delay).min(RETRY_DELAY.1);

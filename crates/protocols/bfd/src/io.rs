@@ -122,8 +122,8 @@ pub enum Output {
     /// A session has changed its state.
     Change(Change),
     /// A neighbour without a session requests one. Nothing is sent unless the caller accepts it with
-    /// [`Sessions::welcome`](crate::Sessions::welcome).
-    Stranger(Stranger),
+    /// [`Sessions::accept`](crate::Sessions::welcome).
+    SessionRequest(SessionRequest),
 }
 
 /// A packet to send to the neighbour's [`Hops::port`]. The source port is in 49152 to 65535, or the same port with
@@ -148,7 +148,7 @@ pub struct Change {
 
 /// A session request from a neighbour without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stranger {
+pub struct SessionRequest {
     /// The key of the requested session, including the interface and our address.
     pub key: Key,
     /// The received packet.

@@ -55,7 +55,7 @@ mod sessions;
 
 pub use io::{
     Arrival, Cause, Change, Hops, Key, Neighbor, Output, Rejection, Saved, SessionId, Settings,
-    Stranger, Transmit,
+    SessionRequest, Transmit,
 };
 pub use packet::{Diagnostic, Interval, LENGTH, Malformed, Packet, State};
 pub use session::{Counters, Session};

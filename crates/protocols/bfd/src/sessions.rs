@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use vrrp::Time;
 
 use crate::io::{
-    Arrival, Cause, Change, Key, Output, Rejection, Saved, SessionId, Settings, Stranger, Transmit,
+    Arrival, Cause, Change, Key, Output, Rejection, Saved, SessionId, Settings, SessionRequest, Transmit,
 };
 use crate::packet::{Packet, State};
 use crate::session::{Session, discriminator};
@@ -74,9 +74,9 @@ impl Sessions {
     ///
     /// # Errors
     /// The packet's TTL is below the minimum in the settings.
-    pub fn welcome(
+    pub fn accept(
         &mut self,
-        request: &Stranger,
+        request: &SessionRequest,
         settings: Settings,
         now: Time,
     ) -> Result<SessionId, Rejection> {
@@ -97,7 +97,7 @@ impl Sessions {
     /// Ends a session with AdminDown, so that the neighbour does not assume a path failure. No [`Output::Change`]
     /// follows.
     pub fn remove(&mut self, id: SessionId, now: Time) {
-        let Some(mut session) = self.abandon(id) else { return };
+        let Some(mut session) = self.remove_silently(id) else { return };
         session.end(now);
         if let Some(packet) = session.transmit(now, &mut self.random) {
             let admin_down = transmit(&session, &packet);
@@ -106,7 +106,7 @@ impl Sessions {
     }
 
     /// Ends a session without notifying the neighbour, which sees a path failure.
-    pub fn abandon(&mut self, id: SessionId) -> Option<Session> {
+    pub fn remove_silently(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.unsaved = true;
         if let Some(at) = session.queued {
@@ -140,8 +140,8 @@ impl Sessions {
             None => match self.find(&key) {
                 Some(session) => session.id,
                 None => {
-                    let request = Stranger { key, packet, ttl: arrival.ttl };
-                    self.outputs.push_back(Output::Stranger(request));
+                    let request = SessionRequest { key, packet, ttl: arrival.ttl };
+                    self.outputs.push_back(Output::SessionRequest(request));
                     return Ok(());
                 }
             },
@@ -156,7 +156,7 @@ impl Sessions {
 
     /// Sends the packets of [sparing](Settings::sparing) sessions that are due soon. Call it when the process is awake
     /// anyway: the wake-up is the main cost of a packet.
-    pub fn use_the_moment(&mut self, now: Time) {
+    pub fn send_early(&mut self, now: Time) {
         let soon = self.sessions.values().filter(|session| session.may_send_early(now));
         for id in soon.map(|session| session.id).collect::<Vec<_>>() {
             self.update(id, now, |session| {

@@ -20,7 +20,7 @@ pub enum Directive<'a> {
     MinFresh,
     /// A directive with misplaced quotes, which may hide any other, or a prohibition without its comma (`private;
     /// max-age=60`).
-    Garbled,
+    Malformed,
 }
 
 /// The directives of all `Cache-Control` headers of a message. Those that the proxy does not use are skipped.
@@ -45,7 +45,7 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
         known
             .into_iter()
             .find_map(|(it, directive)| name.eq_ignore_ascii_case(it).then_some(directive))
-            .or_else(|| (is_garbled || has_prohibition(word)).then_some(Directive::Garbled))
+            .or_else(|| (is_garbled || has_prohibition(word)).then_some(Directive::Malformed))
     })
 }
 

@@ -9,7 +9,7 @@ pub enum Name<'a> {
     /// The identifier `unknown`.
     Unknown,
     /// An obfuscated identifier, without its `_`.
-    Hidden(&'a [u8]),
+    Obfuscated(&'a [u8]),
     /// An address. IPv6 addresses are written in brackets.
     Ip(IpAddr),
 }
@@ -18,7 +18,7 @@ pub enum Name<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port<'a> {
     /// An obfuscated port, without its `_`.
-    Hidden(&'a [u8]),
+    Obfuscated(&'a [u8]),
     Number(u16),
 }
 
@@ -42,7 +42,7 @@ pub struct Forwarded<'a> {
 }
 
 /// Whether the text has only the characters of an obfuscated identifier.
-pub fn is_hidden(text: &[u8]) -> bool {
+pub fn is_obfuscated(text: &[u8]) -> bool {
     !text.is_empty()
         && text
             .iter()
@@ -61,7 +61,7 @@ pub fn is_host(host: &[u8]) -> bool {
     };
     let is_valid_name = match name {
         [b'[', ip @ .., b']'] => text::<Ipv6Addr>(ip).is_some(),
-        name => is_hidden(name),
+        name => is_obfuscated(name),
     };
     is_valid_name && port.is_none_or(|port| text::<u16>(port).is_some_and(|port| port > 0))
 }
@@ -70,7 +70,7 @@ impl<'a> Name<'a> {
     pub fn parse(name: &'a [u8]) -> Option<Self> {
         match name {
             b"unknown" => Some(Self::Unknown),
-            [b'_', name @ ..] => is_hidden(name).then_some(Self::Hidden(name)),
+            [b'_', name @ ..] => is_obfuscated(name).then_some(Self::Obfuscated(name)),
             [b'[', ip @ .., b']'] => text::<Ipv6Addr>(ip).map(|ip| Self::Ip(ip.into())),
             ip => text::<Ipv4Addr>(ip).map(|ip| Self::Ip(ip.into())),
         }
@@ -80,7 +80,7 @@ impl<'a> Name<'a> {
 impl<'a> Port<'a> {
     pub fn parse(port: &'a [u8]) -> Option<Self> {
         match port {
-            [b'_', name @ ..] => is_hidden(name).then_some(Self::Hidden(name)),
+            [b'_', name @ ..] => is_obfuscated(name).then_some(Self::Obfuscated(name)),
             port => text(port).filter(|port| *port > 0).map(Self::Number),
         }
     }
@@ -167,6 +167,6 @@ mod tests {
     fn nodes_have_names_and_ports() {
         let found = Forwarded::parse(b"for=\"[2001:db8::7]:_door\"").unwrap();
         let name = Name::Ip("2001:db8::7".parse().unwrap());
-        assert_eq!(found.client, Some(Node { name, port: Some(Port::Hidden(b"door")) }));
+        assert_eq!(found.client, Some(Node { name, port: Some(Port::Obfuscated(b"door")) }));
     }
 }

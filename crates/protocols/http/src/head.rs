@@ -117,13 +117,13 @@ pub struct Head {
 
 impl Head {
     /// An empty head that reuses the memory of one [returned](Self::give_back) on this thread.
-    pub fn spare() -> Self {
+    pub fn from_pool() -> Self {
         // The pool is gone while the thread exits.
         POOL.try_with(|pool| pool.borrow_mut().pop()).ok().flatten().unwrap_or_default()
     }
 
     /// Returns the head's memory to the thread's pool.
-    pub fn give_back(mut self) {
+    pub fn recycle(mut self) {
         self.clear();
         let _ = POOL.try_with(|pool| {
             let mut pool = pool.borrow_mut();
@@ -416,7 +416,7 @@ impl Head {
     }
 
     /// All headers in order, names in lower case.
-    pub fn fields(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + ExactSizeIterator {
+    pub fn headers(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + ExactSizeIterator {
         self.headers.iter().map(|header| (self.at(header.name), self.at(header.value)))
     }
 

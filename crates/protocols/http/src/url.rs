@@ -176,7 +176,7 @@ pub fn implies_root(request: &Head) -> bool {
 /// Sets the target, and updates `Host` if it is present and the target has a host.
 pub fn set_uri(request: &mut Head, new: &[u8]) {
     request.set_whole_target(new);
-    let position = request.fields().position(|(name, _)| name == b"host");
+    let position = request.headers().position(|(name, _)| name == b"host");
     if let Some((index, host)) = position.zip(host(request)) {
         request.replace(index, &host);
     }
@@ -213,7 +213,7 @@ pub fn follow_host(request: &mut Head, name: &[u8]) {
 
 /// Whether a browser sends the request for a page of another site. `Sec-Fetch-Site` takes precedence, because an
 /// earlier proxy may have changed `Host`.
-pub fn is_foreign(request: &Head) -> bool {
+pub fn is_cross_site(request: &Head) -> bool {
     if let Some(site) = request.get(b"sec-fetch-site") {
         return !matches!(site, b"same-origin" | b"none");
     }
@@ -236,7 +236,7 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
     let old = request.target();
     // A rule has left the path without its first slash.
     let is_bare =
-        old != b"*" && scheme_end(old).is_none() && crate::h1::has_formless_target(request);
+        old != b"*" && scheme_end(old).is_none() && crate::h1::has_invalid_target_form(request);
     let old_path = if is_bare {
         old.split(|&byte| byte == b'?').next().unwrap_or_default()
     } else {

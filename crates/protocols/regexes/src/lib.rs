@@ -1,6 +1,6 @@
 //! Regular expressions over bytes, for Keepalived's `url` blocks and HAProxy's rules.
 //!
-//! Both programs use PCRE2. `translate` rewrites PCRE2 syntax for fancy-regex, and [`objection`] identifies what
+//! Both programs use PCRE2. `translate` rewrites PCRE2 syntax for fancy-regex, and [`pattern_error`] identifies what
 //! cannot be translated, so that a configuration check reports it. An [`Expression`] is compiled once and searches
 //! without its own thread, lock or memory. Patterns without lookaround or back references, which are nearly all,
 //! run in linear time on the `regex` crate's engine. The others backtrack. If that takes many steps, `scan` finds
@@ -44,7 +44,7 @@ pub struct Pattern {
 }
 
 /// How many bytes of a response are searched. The rest is ignored, and a failed check mentions that.
-pub const SEARCHED: usize = 1024 * 1024;
+pub const MAX_SEARCHED: usize = 1024 * 1024;
 
 /// The backtracking limits for a short text, and for a search on its own thread. PCRE2 has a similar limit.
 const STEPS: [usize; 2] = [100_000, 10_000_000];
@@ -58,14 +58,14 @@ const SCANNER_STEPS: usize = 20_000_000;
 /// The longest text, in bytes, that a backtracking expression searches without its own thread.
 const MAX_INLINE_TEXT: usize = 2048;
 
-/// Why a pattern is invalid, if it is: a syntax error, an unsupported PCRE2 feature, or an offset beyond [`SEARCHED`].
-pub fn objection(pattern: &Pattern) -> Option<String> {
+/// Why a pattern is invalid, if it is: a syntax error, an unsupported PCRE2 feature, or an offset beyond [`MAX_SEARCHED`].
+pub fn pattern_error(pattern: &Pattern) -> Option<String> {
     Expression::new(pattern).err().map(|error| error.to_string())
 }
 
 /// Why a pattern cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unusable {
+pub enum PatternError {
     /// The pattern uses an unsupported PCRE2 feature.
     #[error("{0} is not supported")]
     Unsupported(&'static str),
@@ -135,28 +135,28 @@ pub struct TooManySteps;
 
 impl Expression {
     /// Compiles a pattern.
-    pub fn new(pattern: &Pattern) -> Result<Self, Unusable> {
+    pub fn new(pattern: &Pattern) -> Result<Self, PatternError> {
         Self::with_steps(pattern, STEPS[0])
     }
 
     /// Compiles a pattern for request data. Even long texts are searched on the calling thread, with a low step limit.
-    pub fn for_requests(pattern: &Pattern) -> Result<Self, Unusable> {
+    pub fn for_requests(pattern: &Pattern) -> Result<Self, PatternError> {
         Ok(Self { is_for_requests: true, ..Self::with_steps(pattern, REQUEST_STEPS[0])? })
     }
 
-    fn with_steps(pattern: &Pattern, steps: usize) -> Result<Self, Unusable> {
+    fn with_steps(pattern: &Pattern, steps: usize) -> Result<Self, PatternError> {
         let options = Options::of(&pattern.options);
         if options.ucp && !options.utf {
-            return Err(Unusable::LatinOne);
+            return Err(PatternError::LatinOne);
         }
         let offset = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         let min_offset = offset(pattern.min_offset);
-        if min_offset >= SEARCHED {
-            return Err(Unusable::Offset);
+        if min_offset >= MAX_SEARCHED {
+            return Err(PatternError::Offset);
         }
         let compile = |pattern: &str| {
             compile(pattern, options, steps)
-                .map_err(|error| Unusable::Syntax(error_message(&error)))
+                .map_err(|error| PatternError::Syntax(error_message(&error)))
         };
         let max_offset = pattern.max_offset.map(offset);
         let Translated { pattern: translated, slow, dollar } = translate(&pattern.text, options)?;
@@ -168,7 +168,7 @@ impl Expression {
         let condition = highest_condition(&translated, options);
         if condition >= regex.captures_len() {
             let group = format!("a condition refers to group {condition}, which does not exist");
-            return Err(Unusable::Syntax(group));
+            return Err(PatternError::Syntax(group));
         }
         Ok(Self {
             regex,
@@ -297,7 +297,7 @@ impl Expression {
     /// The start of the first match in a response's body, or else in the whole response. The first `head` bytes are
     /// headers. As in Keepalived, they are not searched without a body: `OK` must not match the status line of an empty
     /// page.
-    pub fn find_in_answer(
+    pub fn find_in_response(
         &self,
         response: &[u8],
         head: usize,

@@ -184,10 +184,10 @@ fn invalid_patterns_report_their_reason() {
         ("*a", "", "Target of repeat operator is invalid"),
         (r"\x{110000}", "utf", "invalid code point 0x110000"),
     ] {
-        let error = objection(&regex(pattern, options)).unwrap_or_default();
+        let error = pattern_error(&regex(pattern, options)).unwrap_or_default();
         assert!(error.contains(wanted), "/{pattern}/ {options}: {error:?}, wanted {wanted:?}");
     }
-    assert_eq!(objection(&regex("(fine|well)$", "caseless utf ucp")), None);
+    assert_eq!(pattern_error(&regex("(fine|well)$", "caseless utf ucp")), None);
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn offsets() {
     assert_eq!(find(0, Some(0), b"ok"), Ok(Some(0)));
     let far = Pattern { min_offset: 1 << 20, ..regex("ok", "") };
     assert_eq!(
-        objection(&far).as_deref(),
+        pattern_error(&far).as_deref(),
         Some("only the first 1048576 bytes of a response are searched")
     );
 }
@@ -216,7 +216,7 @@ fn body_is_searched_before_the_whole_response() {
     let response = b"HTTP/1.0 200 OK\r\n\r\nHTTP";
     let at = |pattern| {
         let expression = Expression::new(&regex(pattern, "")).expect("an expression");
-        expression.find_in_answer(response, 19)
+        expression.find_in_response(response, 19)
     };
     assert_eq!(at("^HTTP$"), Ok(Some(0)));
     assert_eq!(at("^HTTP/1"), Ok(Some(0)));
@@ -227,12 +227,12 @@ fn body_is_searched_before_the_whole_response() {
 #[test]
 fn headers_without_a_body_are_not_searched() {
     let expression = Expression::new(&regex("OK", "")).expect("an expression");
-    assert_eq!(expression.find_in_answer(b"HTTP/1.0 200 OK\r\n\r\n", 19), Ok(None));
+    assert_eq!(expression.find_in_response(b"HTTP/1.0 200 OK\r\n\r\n", 19), Ok(None));
 }
 
 #[test]
 fn longest_text_without_a_match_stays_within_the_limit() {
-    let text = vec![b'x'; SEARCHED];
+    let text = vec![b'x'; MAX_SEARCHED];
     for pattern in ["end$", "(?<=a)b", "x(?!x)y"] {
         assert_eq!(find(pattern, "", &text), None, "{pattern}");
     }
@@ -387,7 +387,7 @@ proptest::proptest! {
         text in proptest::collection::vec(proptest::num::u8::ANY, 0..20),
     ) {
         if let Ok(expression) = Expression::new(&regex(&pattern, option)) {
-            let _ = expression.find_in_answer(&text, 5);
+            let _ = expression.find_in_response(&text, 5);
         }
     }
 }

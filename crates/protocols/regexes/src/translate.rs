@@ -5,7 +5,7 @@
 
 mod classes;
 
-use super::Unusable;
+use super::PatternError;
 
 /// `regex_options`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ const NOT_WORD_BOUNDARY: &str =
     "(?:(?<=[0-9A-Za-z_])(?=[0-9A-Za-z_])|(?<![0-9A-Za-z_])(?![0-9A-Za-z_]))";
 
 /// Translates a pattern to fancy-regex syntax.
-pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, Unusable> {
+pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, PatternError> {
     let chars: Vec<char> = pattern.chars().collect();
     let mut translator = Translator {
         groups: capturing_groups(&chars),
@@ -146,7 +146,7 @@ struct Settings {
 }
 
 impl<'a> Translator<'a> {
-    fn run(&mut self) -> Result<(), Unusable> {
+    fn run(&mut self) -> Result<(), PatternError> {
         while let [first, rest @ ..] = self.rest {
             match first {
                 '\\' => self.escape(false)?,
@@ -215,12 +215,12 @@ impl<'a> Translator<'a> {
     }
 
     /// Writes a character given by its code point.
-    fn code(&mut self, code: u32) -> Result<(), Unusable> {
+    fn code(&mut self, code: u32) -> Result<(), PatternError> {
         match (self.options.utf, u8::try_from(code), char::from_u32(code)) {
             (false, Ok(byte), _) => self.byte(byte),
             (true, _, Some(_)) => self.out.push_str(&format!("\\x{{{code:X}}}")),
             _ => {
-                return Err(Unusable::Syntax(format!("invalid code point {code:#x}")));
+                return Err(PatternError::Syntax(format!("invalid code point {code:#x}")));
             }
         }
         Ok(())
@@ -301,8 +301,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    fn group(&mut self) -> Result<(), Unusable> {
-        let unsupported = |what| Err(Unusable::Unsupported(what));
+    fn group(&mut self) -> Result<(), PatternError> {
+        let unsupported = |what| Err(PatternError::Unsupported(what));
         let now = self.current();
         let all = self.rest;
         match &all[1..] {
@@ -386,24 +386,24 @@ impl<'a> Translator<'a> {
     }
 
     /// `(?i)`, `(?i-s:…)`.
-    fn flags(&mut self, flags: &'a [char]) -> Result<(), Unusable> {
+    fn flags(&mut self, flags: &'a [char]) -> Result<(), PatternError> {
         let end = flags.iter().position(|c| matches!(c, ')' | ':'));
         let Some(end) = end else {
-            return Err(Unusable::Syntax("unclosed group".to_owned()));
+            return Err(PatternError::Syntax("unclosed group".to_owned()));
         };
         let (mut on, mut now) = (true, self.current());
         for (at, flag) in flags[..end].iter().enumerate() {
             match flag {
                 '-' => on = false,
                 'x' if flags.get(at + 1) == Some(&'x') => {
-                    return Err(Unusable::Unsupported("the setting (?xx)"));
+                    return Err(PatternError::Unsupported("the setting (?xx)"));
                 }
                 'x' => now.extended = on,
                 'm' => now.multiline = on,
                 'U' => now.ungreedy = on,
                 'i' => now.caseless = on,
                 's' => now.dotall = on,
-                other => return Err(Unusable::Syntax(format!("unknown setting `{other}`"))),
+                other => return Err(PatternError::Syntax(format!("unknown setting `{other}`"))),
             }
         }
         // `U` is applied to each quantifier instead.
@@ -424,18 +424,18 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    fn back_reference(&mut self, text: &str) -> Result<(), Unusable> {
+    fn back_reference(&mut self, text: &str) -> Result<(), PatternError> {
         if self.options.match_unset_backref {
-            return Err(Unusable::Unsupported("a back reference with `match_unset_backref`"));
+            return Err(PatternError::Unsupported("a back reference with `match_unset_backref`"));
         }
         self.slow = true;
         self.out.push_str(text);
         Ok(())
     }
 
-    fn escape(&mut self, in_class: bool) -> Result<(), Unusable> {
+    fn escape(&mut self, in_class: bool) -> Result<(), PatternError> {
         let Some((letter, rest)) = self.rest[1..].split_first() else {
-            return Err(Unusable::Syntax("a trailing \\".to_owned()));
+            return Err(PatternError::Syntax("a trailing \\".to_owned()));
         };
         self.rest = rest;
         let unicode = self.options.ucp;
@@ -464,7 +464,7 @@ impl<'a> Translator<'a> {
                     self.rest = rest;
                     self.code(u32::from(c.to_ascii_uppercase()) ^ 0x40)?;
                 }
-                _ => return Err(Unusable::Syntax("\\c without a character".to_owned())),
+                _ => return Err(PatternError::Syntax("\\c without a character".to_owned())),
             },
             'x' => self.hexadecimal()?,
             'o' => self.braced(8)?,
@@ -483,7 +483,7 @@ impl<'a> Translator<'a> {
                 self.out.push_str(&format!(r"(?:\r\n|(?!\r\n)[{}])", self.vertical()));
             }
             'N' if !in_class && !self.rest.starts_with(&['{', 'U']) => self.out.push_str(r"[^\n]"),
-            'C' if self.options.never_backslash_c => return Err(Unusable::BackslashC),
+            'C' if self.options.never_backslash_c => return Err(PatternError::BackslashC),
             'C' if !in_class && !self.options.utf => self.out.push_str("(?s:.)"),
             'Z' if !in_class => {
                 self.slow = true;
@@ -502,9 +502,9 @@ impl<'a> Translator<'a> {
             'g' if !in_class => self.group_reference()?,
             'p' | 'P' if self.options.utf => self.out.extend(['\\', *letter]),
             'p' | 'P' => self.property(*letter == 'P', in_class)?,
-            'X' => return Err(Unusable::Unsupported("\\X")),
+            'X' => return Err(PatternError::Unsupported("\\X")),
             c if c.is_ascii_alphanumeric() => {
-                return Err(Unusable::Syntax(format!("unknown escape \\{c}")));
+                return Err(PatternError::Syntax(format!("unknown escape \\{c}")));
             }
             c => self.literal(*c),
         }
@@ -524,7 +524,7 @@ impl<'a> Translator<'a> {
     }
 
     /// `\x`, `\xh`, `\xhh` or `\x{…}`. With `alt_bsux`, it needs two digits and is otherwise a literal `x`.
-    fn hexadecimal(&mut self) -> Result<(), Unusable> {
+    fn hexadecimal(&mut self) -> Result<(), PatternError> {
         let digits = self.rest.iter().take(2).map_while(|c| c.to_digit(16)).count();
         match self.rest.first() {
             _ if self.options.alt_bsux => match digits {
@@ -538,8 +538,8 @@ impl<'a> Translator<'a> {
     }
 
     /// A code point in braces.
-    fn braced(&mut self, radix: u32) -> Result<(), Unusable> {
-        let bad = || Unusable::Syntax("expected a code point in braces".to_owned());
+    fn braced(&mut self, radix: u32) -> Result<(), PatternError> {
+        let bad = || PatternError::Syntax("expected a code point in braces".to_owned());
         let end = self.rest.iter().position(|c| *c == '}').ok_or_else(bad)?;
         let digits: String = self.rest.get(1..end).ok_or_else(bad)?.iter().collect();
         if self.rest.first() != Some(&'{') {
@@ -551,7 +551,7 @@ impl<'a> Translator<'a> {
     }
 
     /// A code point of up to `max_digits` digits. Without digits it is 0.
-    fn number(&mut self, max_digits: usize, radix: u32) -> Result<(), Unusable> {
+    fn number(&mut self, max_digits: usize, radix: u32) -> Result<(), PatternError> {
         let mut code = 0;
         for _ in 0..max_digits {
             let Some(digit) = self.rest.first().and_then(|c| c.to_digit(radix)) else { break };
@@ -562,7 +562,7 @@ impl<'a> Translator<'a> {
     }
 
     /// `\1`: a back reference, or an octal escape if the pattern has fewer groups.
-    fn digits(&mut self, first: char, in_class: bool) -> Result<(), Unusable> {
+    fn digits(&mut self, first: char, in_class: bool) -> Result<(), PatternError> {
         let more = self.rest.iter().take_while(|c| c.is_ascii_digit()).count();
         let text: String = std::iter::once(&first).chain(&self.rest[..more]).collect();
         let number: u32 = text.parse().unwrap_or(u32::MAX);
@@ -572,7 +572,7 @@ impl<'a> Translator<'a> {
             return self.back_reference(&format!("(?:\\{number})"));
         }
         let Some(mut code) = first.to_digit(8) else {
-            return Err(Unusable::Syntax(format!("group {text} does not exist")));
+            return Err(PatternError::Syntax(format!("group {text} does not exist")));
         };
         for _ in 0..2 {
             let Some(digit) = self.rest.first().and_then(|c| c.to_digit(8)) else { break };
@@ -583,12 +583,12 @@ impl<'a> Translator<'a> {
     }
 
     /// `\k<name>`, `\k'name'`, `\k{name}`
-    fn named_reference(&mut self) -> Result<(), Unusable> {
+    fn named_reference(&mut self) -> Result<(), PatternError> {
         let close = match self.rest.first() {
             Some('<') => '>',
             Some('\'') => '\'',
             Some('{') => '}',
-            _ => return Err(Unusable::Syntax("\\k without a name".to_owned())),
+            _ => return Err(PatternError::Syntax("\\k without a name".to_owned())),
         };
         let name: String = self.rest[1..].iter().take_while(|c| **c != close).collect();
         self.rest = self.rest.get(name.chars().count() + 2..).unwrap_or_default();
@@ -596,14 +596,14 @@ impl<'a> Translator<'a> {
     }
 
     /// `\g1`, `\g{1}` or `\g{name}`. Relative references and recursion are not supported.
-    fn group_reference(&mut self) -> Result<(), Unusable> {
+    fn group_reference(&mut self) -> Result<(), PatternError> {
         let (name, used): (String, usize) = match self.rest {
             ['{', rest @ ..] => {
                 let name: String = rest.iter().take_while(|c| **c != '}').collect();
                 let used = name.chars().count() + 2;
                 (name, used)
             }
-            ['<' | '\'', ..] => return Err(Unusable::Unsupported("recursion")),
+            ['<' | '\'', ..] => return Err(PatternError::Unsupported("recursion")),
             rest => {
                 let name: String = rest.iter().take_while(|c| c.is_ascii_digit()).collect();
                 let used = name.len();
@@ -612,10 +612,10 @@ impl<'a> Translator<'a> {
         };
         self.rest = self.rest.get(used..).unwrap_or_default();
         match name.chars().next() {
-            Some('-' | '+') => Err(Unusable::Unsupported("a relative back reference")),
+            Some('-' | '+') => Err(PatternError::Unsupported("a relative back reference")),
             Some('0'..='9') => self.back_reference(&format!("(?:\\{name})")),
             Some(_) => self.back_reference(&format!("\\k<{name}>")),
-            None => Err(Unusable::Syntax("\\g without a group".to_owned())),
+            None => Err(PatternError::Syntax("\\g without a group".to_owned())),
         }
     }
 }

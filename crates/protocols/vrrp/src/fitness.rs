@@ -76,7 +76,7 @@ impl Router {
 
 impl Engine {
     /// The absent needs that make this node unfit; empty if it is fit.
-    pub fn lacks(&self) -> &[Track] {
+    pub fn absent_needs(&self) -> &[Track] {
         &self.fitness.absent
     }
 

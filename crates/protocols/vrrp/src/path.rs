@@ -149,7 +149,7 @@ impl Settings {
 
     /// Whether a backup with these settings monitors its master with BFD, whatever its skew time is.
     #[must_use]
-    pub fn gains_by_bfd(&self) -> bool {
+    pub fn benefits_from_bfd(&self) -> bool {
         let silence = self.advert_interval.saturating_mul(self.down_timer_adverts.into());
         self.allows_fast_takeover() && !self.strict && silence >= MIN_DOWN_TIME
     }

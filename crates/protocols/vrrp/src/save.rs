@@ -255,7 +255,7 @@ impl Engine {
     pub fn save(&self, router: RouterId) -> Option<SavedRouter> {
         let router = self.routers.get(router)?;
         let terms = router.terms.iter().map(|term| (term.kind, term.name.clone(), term.state));
-        let absent = self.lacks().iter().map(|it| (it.kind, it.name.clone(), TrackerState::Absent));
+        let absent = self.absent_needs().iter().map(|it| (it.kind, it.name.clone(), TrackerState::Absent));
         Some(SavedRouter {
             key: router.key(),
             name: router.config.name.clone(),

@@ -207,7 +207,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// The path length limit, or `usize::MAX` without one. `None` unless `basicConstraints` has `CA:TRUE`.
-    pub fn authority(&self) -> Option<usize> {
+    pub fn ca_path_length(&self) -> Option<usize> {
         let constraints: BasicConstraints<'_> = decode(self.extension(oid::BASIC_CONSTRAINTS)?)?;
         is_true(constraints.ca).then(|| {
             match constraints.path_len_constraint.map(|it| it.content) {
@@ -225,7 +225,7 @@ impl<'a> Certificate<'a> {
         }
         let signs = self.has_any_bit(oid::KEY_USAGE, KEY_CERT_SIGN);
         if self.extension(oid::BASIC_CONSTRAINTS).is_some() {
-            return self.authority().is_some() && signs != Some(false);
+            return self.ca_path_length().is_some() && signs != Some(false);
         }
         signs.or_else(|| self.has_any_bit(oid::NETSCAPE_CERT_TYPE, SSL_CA)) == Some(true)
     }

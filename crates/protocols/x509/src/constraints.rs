@@ -102,7 +102,7 @@ fn is_within(kind: u8, name: &[u8], base: &[u8]) -> Option<bool> {
             Some(name.iter().zip(network).zip(mask).all(|((a, b), mask)| (a ^ b) & mask == 0))
         }
         DIRECTORY_NAME => {
-            Some(Name::split(name)?.0.plain().starts_with(&Name::split(base)?.0.plain()))
+            Some(Name::split(name)?.0.canonical().starts_with(&Name::split(base)?.0.canonical()))
         }
         _ => None,
     }

@@ -77,7 +77,7 @@ impl Certificate<'_> {
             return Coverage::Unsupported;
         }
         let is_excluded = is_true(scope.only_attribute_certs)
-            || match self.authority() {
+            || match self.ca_path_length() {
                 Some(_) => is_true(scope.only_user_certs),
                 None => is_true(scope.only_ca_certs),
             };

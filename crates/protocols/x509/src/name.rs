@@ -66,7 +66,7 @@ impl<'a> Name<'a> {
 
     /// The canonical form for comparisons, which ignores case, extra spaces and the string type (RFC
     /// 5280, section 7.1). If one name is a prefix of another, so is its canonical form.
-    pub fn plain(&self) -> Vec<u8> {
+    pub fn canonical(&self) -> Vec<u8> {
         let mut plain = Vec::new();
         for entry in &self.entries {
             let text = entry.text().to_ascii_lowercase();
@@ -82,7 +82,7 @@ impl<'a> Name<'a> {
     /// Whether both names have the same canonical form.
     pub(crate) fn matches(&self, other: &Name<'_>) -> bool {
         self.der == other.der
-            || self.entries.len() == other.entries.len() && self.plain() == other.plain()
+            || self.entries.len() == other.entries.len() && self.canonical() == other.canonical()
     }
 
     /// `/C=DE/O=Example/CN=client`
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn comparison_ignores_the_string_type() {
-        let plain = |tag, value| Name::split(&der(3, tag, value)).unwrap().0.plain();
+        let plain = |tag, value| Name::split(&der(3, tag, value)).unwrap().0.canonical();
         let usual = plain(12, "a \u{fc}".as_bytes());
         assert_eq!(plain(0x14, b" A  \xfc"), usual);
         assert_eq!(plain(0x1e, b"\0a\0 \0\xfc"), usual);

@@ -15,7 +15,7 @@ use std::io::{Write as _, stderr, stdin, stdout};
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
-use lab::own::Own;
+use lab::own::UserSetup;
 use lab::scenario::Scenario;
 use lab::subject::Subject;
 use lab::{LabError, interactive};
@@ -69,7 +69,7 @@ fn files(standfast: &Path, files: &[OsString]) -> Result<ExitCode, LabError> {
         // It has printed the reason.
         return Ok(ExitCode::FAILURE);
     }
-    let (own, about): (Own, String) =
+    let (own, about): (UserSetup, String) =
         serde_json::from_slice(&output.stdout).map_err(|error| failed(error.into()))?;
     let subject = subject(standfast)?;
     lab::protect_system()?;

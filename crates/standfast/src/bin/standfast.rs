@@ -40,7 +40,7 @@ fn subprocess(name: &str, args: &[String]) -> Option<u8> {
         [role @ "console", ..] => role_process::run(role, console::run),
         [role @ "snmp", ..] => role_process::run(role, snmp::run),
         [role @ "dbus", ..] => role_process::run(role, dbus::run),
-        [daemon::queries::ANSWER_WORD] => daemon::queries::answer(),
+        [daemon::queries::QUERY_WORD] => daemon::queries::run(),
         [daemon::COMPARER_WORD] => inspect::changed_files::run(),
         [journal_reader::JOURNAL_READER_WORD, ref journals @ ..] => journal_reader::run(journals),
         [override_store::OVERRIDE_STORE_WORD, path, socket, node] => {
@@ -70,7 +70,7 @@ fn command(name: &str, args: &[String]) -> u8 {
             eprintln!("{name}: the argument '{}' is not UTF-8; use a UTF-8 name", word.display());
             return 1;
         }
-        if let Err(error) = sys::init::stay_behind_if_first() {
+        if let Err(error) = sys::init::fork_if_pid_1() {
             eprintln!("{name}: cannot reap orphaned child processes: {error}");
         }
     }

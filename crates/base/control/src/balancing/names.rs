@@ -28,7 +28,7 @@ impl ServerPattern {
     /// Parses `198.51.100.1:80`, `tcp:198.51.100.1:80`, `tcp/198.51.100.1:80`, `198.51.100.1 80`,
     /// `[2001:db8::1]:tcp:80`, `2001:db8::1`, `fwmark 3` and similar. Other text results in an
     /// empty value.
-    pub fn of(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let text = text.trim();
         let lower = text.to_ascii_lowercase();
         for word in ["fwmark", "fwm"] {
@@ -70,7 +70,7 @@ impl ServerPattern {
     }
 
     /// Whether it selects this address and protocol. `protocol` is empty if it does not matter.
-    pub fn means(&self, address: SocketAddr, protocol: &str) -> bool {
+    pub fn matches_address(&self, address: SocketAddr, protocol: &str) -> bool {
         self.address == Some(address.ip())
             && self.port.is_none_or(|port| port == address.port())
             && (protocol.is_empty() || self.protocol.as_deref().is_none_or(|p| p == protocol))
@@ -78,13 +78,13 @@ impl ServerPattern {
 
     /// Whether it selects the server with this name, in the notation of records: `[10.0.0.2]:tcp:80`,
     /// `[10.0.0.2]:none:80`, `FWM 3 IPv6`.
-    pub fn means_name(&self, name: &str) -> bool {
-        let own = || Self::of(&name.trim_end_matches(" IPv6").replace(":none:", ":"));
+    pub fn matches_name(&self, name: &str) -> bool {
+        let own = || Self::parse(&name.trim_end_matches(" IPv6").replace(":none:", ":"));
         if self.address.is_none() {
             return self.mark.is_some() && self.mark == own().mark;
         }
         let Self { address: Some(ip), port: Some(port), .. } = own() else { return false };
-        self.means(SocketAddr::new(ip, port), protocol_in(name))
+        self.matches_address(SocketAddr::new(ip, port), protocol_in(name))
     }
 }
 
@@ -93,7 +93,7 @@ impl Record {
     /// 198.51.100.1:80` and `app/web1` each concern both of their parts. Virtual and real servers may be written as in
     /// commands.
     pub fn is_about(&self, name: &str) -> bool {
-        let wanted = ServerPattern::of(name);
+        let wanted = ServerPattern::parse(name);
         // `[GROUP]:0`
         let is_of_group = |part: &str| {
             let group = part.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
@@ -103,7 +103,7 @@ impl Record {
             let parts = subject.split(" of ").chain(subject.split('/'));
             subject == name
                 || parts.into_iter().any(|part| part == name)
-                || subject.split(" of ").any(|part| wanted.means_name(part) || is_of_group(part))
+                || subject.split(" of ").any(|part| wanted.matches_name(part) || is_of_group(part))
         })
     }
 }
@@ -199,7 +199,7 @@ mod tests {
             "198.51.100.1",
             " 198.51.100.1 ",
         ] {
-            assert!(web().answers_to(text), "{text}");
+            assert!(web().matches_name(text), "{text}");
         }
         for text in [
             "198.51.100.1:81",
@@ -211,7 +211,7 @@ mod tests {
             "[",
             "all",
         ] {
-            assert!(!web().answers_to(text), "{text}");
+            assert!(!web().matches_name(text), "{text}");
         }
     }
 
@@ -220,9 +220,9 @@ mod tests {
         let settings = Settings { mark: Some(3), ..Settings::default() };
         let mark = VirtualServer { name: "FWM 3".into(), settings, ..VirtualServer::default() };
         assert!(
-            mark.answers_to("fwmark 3") && mark.answers_to("FWM 3") && mark.answers_to("fwm:3")
+            mark.matches_name("fwmark 3") && mark.matches_name("FWM 3") && mark.matches_name("fwm:3")
         );
-        assert!(!mark.answers_to("fwmark 4") && !mark.answers_to("fwmark"));
+        assert!(!mark.matches_name("fwmark 4") && !mark.matches_name("fwmark"));
         let group = VirtualServer {
             name: "[WEB]:tcp:0".into(),
             protocol: "tcp".into(),
@@ -231,9 +231,9 @@ mod tests {
             ..VirtualServer::default()
         };
         for text in ["WEB", "2001:db8::1", "[2001:db8::1]:80", "[2001:db8::1]:tcp:80"] {
-            assert!(group.answers_to(text), "{text}");
+            assert!(group.matches_name(text), "{text}");
         }
-        assert!(!group.answers_to("[2001:db8::1]:81"));
+        assert!(!group.matches_name("[2001:db8::1]:81"));
     }
 
     #[test]
@@ -247,9 +247,9 @@ mod tests {
             "[10.0.0.2]:tcp:80",
             "all",
         ] {
-            assert_eq!(all.real_servers_called(text).map(|r| r.len()), Ok(1), "{text}");
+            assert_eq!(all.select_real_servers(text).map(|r| r.len()), Ok(1), "{text}");
         }
-        let error = all.real_servers_called("10.0.0.3").unwrap_err();
+        let error = all.select_real_servers("10.0.0.3").unwrap_err();
         assert_eq!(error, "there is no real server `10.0.0.3`; available: [10.0.0.2]:tcp:80");
     }
 

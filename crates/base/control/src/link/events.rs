@@ -22,7 +22,7 @@ pub struct Events {
 impl Events {
     /// Returns the stored events with numbers after `seen`, oldest first, and the stream of later ones. If the role is
     /// not running, there are no stored events.
-    pub async fn of(link: &Link, role: &'static str, seen: u64) -> (Vec<Record>, Self) {
+    pub async fn subscribe(link: &Link, role: &'static str, seen: u64) -> (Vec<Record>, Self) {
         let mut events = Self { role, seen, connection: None };
         let stored = events.connect(link).await;
         (stored, events)
@@ -54,7 +54,7 @@ impl Events {
     /// Connects to the role, if it runs, and returns its stored events.
     async fn connect(&mut self, link: &Link) -> Vec<Record> {
         let Ok(Some(mut role)) = link.connect(self.role).await else { return Vec::new() };
-        if role.say(&Request::Events { after: self.seen }).await.is_err() {
+        if role.send(&Request::Events { after: self.seen }).await.is_err() {
             return Vec::new();
         }
         let Ok(Reply::Records(records)) = role.reply().await else { return Vec::new() };

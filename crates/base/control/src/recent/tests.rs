@@ -24,7 +24,7 @@ fn node(name: &str, path: &str, count: u64, kept_since: u64) -> Report {
         tally: Tally { count, first: at(700), last: at(700 + count), longest_wait_ms: count },
         paths: vec![PathCount { path: path.into(), count }],
         nodes: BTreeMap::new(),
-        examples: vec![Passed::default(); 2],
+        examples: vec![CompletedRequest::default(); 2],
     };
     let summary = Summary { failed: count, groups: vec![group], ..Summary::default() };
     let reply = ProxyReply::Recent(Recorded { kept_since: at(kept_since), summary });

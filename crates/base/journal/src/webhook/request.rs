@@ -111,7 +111,7 @@ async fn exchange(
     socket: &OwnedFd,
     request: &[u8],
 ) -> Result<(), Failure> {
-    sys::closing::by_reset(socket);
+    sys::closing::set_abortive(socket);
     stream.write_all(request).await.map_err(later)?;
     stream.flush().await.map_err(later)?;
     let (mut response, mut buffer) = (client::Response::head_only(), vec![0; 4096]);
@@ -124,7 +124,7 @@ async fn exchange(
             Err(error) => return Err(later(error)),
         }
     }
-    sys::closing::in_order(socket);
+    sys::closing::set_graceful(socket);
     classify(&response)
 }
 

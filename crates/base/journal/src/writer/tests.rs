@@ -165,7 +165,7 @@ fn nodes_with_the_same_name_get_distinct_event_ids() {
     let writer = Writer::new(origin, Arc::default(), Arc::default());
     let id = |micros| {
         let record = Record { time: Timestamp::from_micros(micros), ..record("transition", "x") };
-        let what = What::Event(record);
+        let what = EntryContent::Event(record);
         let entry = writer.entry(4, Timestamp::default(), Routers::default(), 0, what);
         writer.delivery.request(&entry).unwrap().id
     };

@@ -3,7 +3,7 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-use control::journal::Wanted;
+use control::journal::ExcerptQuery;
 use serde_json::{Map, Value, json};
 use standfast_journal::{Contents, read_excerpt};
 
@@ -41,7 +41,7 @@ fn the_output_of_the_check_script_is_read_but_not_published() {
     let output = script.split('"').nth(1).unwrap();
     let path = fixture("format-1/state/failover.journal");
     assert!(json!(Contents::open(&path).unwrap().entries).to_string().contains(output));
-    let published = read_excerpt(&[path], &Wanted::default()).entries;
+    let published = read_excerpt(&[path], &ExcerptQuery::default()).entries;
     assert_eq!(published.len(), 15);
     assert!(!json!(published).to_string().contains(output));
 }

@@ -89,7 +89,7 @@ impl FakeIpvs {
     }
 
     /// Omits this service from the next list, as a concurrent change can.
-    pub fn overlook(&mut self, key: ServiceKey) {
+    pub fn omit_from_next_list(&mut self, key: ServiceKey) {
         self.omitted = Some(key);
     }
 

@@ -37,7 +37,7 @@ struct Marked {
     undecided: Vec<SocketAddr>,
     /// See [`Entry::hold_back`].
     held_back: Vec<SocketAddr>,
-    /// See [`Entry::put_next`].
+    /// See [`Entry::push_order`].
     order: Vec<SocketAddr>,
 }
 
@@ -128,7 +128,7 @@ impl Entry {
 
     /// Appends a destination to the order in which they are added to the kernel, which some schedulers use to
     /// distribute clients. Register either all destinations, each once, or none.
-    pub fn put_next(&mut self, address: SocketAddr) {
+    pub fn push_order(&mut self, address: SocketAddr) {
         self.marked.get_or_insert_default().order.push(plain(address));
     }
 

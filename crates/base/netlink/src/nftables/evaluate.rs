@@ -26,7 +26,7 @@ pub struct Packet<'a> {
     /// The interface's name and index; index 0 means that it does not exist yet.
     pub interface: (&'a str, u32),
     /// Whether this machine sends it; otherwise this machine is its destination.
-    pub leaves: bool,
+    pub is_outgoing: bool,
     /// The protocol above IP.
     pub protocol: u8,
     /// Whether it certainly starts a connection; otherwise it may be a reply.
@@ -39,7 +39,7 @@ pub struct Packet<'a> {
 
 /// What a ruleset does with a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
+pub enum Disposition {
     Passes,
     /// The result depends on something unknown.
     Unknown,
@@ -99,9 +99,9 @@ enum Evaluation {
 impl Ruleset {
     /// Evaluates the ruleset for a packet.
     #[must_use]
-    pub fn fate(&self, packet: &Packet<'_>) -> Fate {
+    pub fn evaluate(&self, packet: &Packet<'_>) -> Disposition {
         // `NF_INET_PRE_ROUTING`, `LOCAL_IN`, `LOCAL_OUT`, `POST_ROUTING`
-        let hooks: [u32; 2] = if packet.leaves { [3, 4] } else { [0, 1] };
+        let hooks: [u32; 2] = if packet.is_outgoing { [3, 4] } else { [0, 1] };
         let own = match packet.family {
             Family::V4 => IPV4,
             Family::V6 => IPV6,
@@ -126,12 +126,12 @@ impl Ruleset {
                 outcomes.accepts = true;
             }
             match outcomes.drops {
-                Some(location) if !outcomes.accepts => return Fate::Dropped(location),
+                Some(location) if !outcomes.accepts => return Disposition::Dropped(location),
                 Some(_) => is_certain = false,
                 None => {}
             }
         }
-        if is_certain { Fate::Passes } else { Fate::Unknown }
+        if is_certain { Disposition::Passes } else { Disposition::Unknown }
     }
 
     fn run(&self, chain: &Chain, packet: &Packet<'_>, depth: usize) -> Outcomes {
@@ -345,7 +345,7 @@ fn meta(key: u32, packet: &Packet<'_>) -> Option<Vec<u8>> {
         Family::V4 => (0x0800_u16, IPV4),
         Family::V6 => (0x86dd, IPV6),
     };
-    match (key, packet.leaves) {
+    match (key, packet.is_outgoing) {
         (4, false) | (5, true) if index == 0 => None,
         (1, _) => Some(ether.to_be_bytes().to_vec()),
         (4, false) | (5, true) => Some(index.to_ne_bytes().to_vec()),

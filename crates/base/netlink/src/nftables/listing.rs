@@ -1,5 +1,5 @@
 //! Reads the whole firewall: chains, rules and sets of all tables, including those of `iptables-nft`.
-//! [`Ruleset::fate`] evaluates them for a packet.
+//! [`Ruleset::evaluate`] evaluates them for a packet.
 
 use std::collections::HashMap;
 

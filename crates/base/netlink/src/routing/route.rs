@@ -90,7 +90,7 @@ impl Route {
     /// The first hop, if all hops have the same interface or none. A route over several interfaces does not depend on
     /// any single one.
     #[must_use]
-    pub fn common_way(&self) -> Option<&NextHop> {
+    pub fn common_hop(&self) -> Option<&NextHop> {
         let first = self.hops.first()?;
         let is_alike =
             |hop: &NextHop| (&hop.interface, hop.ifindex) == (&first.interface, first.ifindex);

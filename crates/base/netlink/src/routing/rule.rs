@@ -54,7 +54,7 @@ impl Rule {
     /// The number of its selectors and options. When deleting, the kernel removes the first rule that has all the
     /// requested ones, even if it has more.
     #[must_use]
-    pub fn details(&self) -> usize {
+    pub fn selector_count(&self) -> usize {
         let network = |it: Option<Network>| it.is_some_and(|it| it.prefix > 0);
         let has = [
             network(self.from),

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use netlink::nftables::{
-    Closed, Fate, Firewall, Marked, Marks, Nftables, NftablesOptions, Packet, Ruleset, Vmac, Watch,
+    Closed, Disposition, Firewall, Marked, Marks, Nftables, NftablesOptions, Packet, Ruleset, Vmac, Watch,
 };
 use netlink::{AddMode, Address, AddressFlags, Family, Kernel as _, Netlink, Request};
 use nix::sys::socket::{
@@ -173,7 +173,7 @@ fn packets_to_ranges_are_marked() {
         };
         let large = Marks { packets: (0..20_000).map(single).collect() };
         nftables.apply(&large).expect("many");
-        nftables.distrust();
+        nftables.invalidate();
         nftables.apply(&large).expect("all at once");
         nftables.remove().expect("removed");
         assert_eq!(ruleset(), "");
@@ -235,7 +235,7 @@ fn foreign_flush_is_detected_and_repaired() {
         assert!(!watch.saw_removal("keepalived"));
         run("nft flush ruleset");
         assert!(watch.saw_removal("keepalived"));
-        nftables.distrust();
+        nftables.invalidate();
         nftables.apply(&wanted).unwrap();
         assert!(ruleset().contains("elements = { 198.51.100.1 }"));
         // A flush that is not read before the next change, even one that changes nothing.
@@ -461,7 +461,7 @@ fn sources(peer: &Peer, ifindex: u32, number: u8) -> [[u8; 6]; 2] {
 }
 
 /// Runs these `nft` commands, and evaluates a packet from 192.0.2.2 that arrives on v0.
-fn evaluate(commands: &[&str], protocol: u8) -> Fate {
+fn evaluate(commands: &[&str], protocol: u8) -> Disposition {
     run("nft flush ruleset");
     run("nft add table inet f");
     for command in commands {
@@ -469,10 +469,10 @@ fn evaluate(commands: &[&str], protocol: u8) -> Fate {
     }
     let header = [0x45, 0, 0, 40, 0, 0, 0, 0, 255, protocol, 0, 0, 192, 0, 2, 2, 224, 0, 0, 18];
     let transport = [0x21, 51, 100, 1, 0, 80, 0, 0];
-    Ruleset::read().expect("the rules").fate(&Packet {
+    Ruleset::read().expect("the rules").evaluate(&Packet {
         family: Family::V4,
         interface: ("v0", 2),
-        leaves: false,
+        is_outgoing: false,
         protocol,
         is_new: true,
         network: &header.map(Some),
@@ -494,7 +494,7 @@ fn foreign_rules_are_evaluated_without_sending_a_packet() {
             "rule inet f input ct state vmap { invalid : drop, established : accept }",
         ];
         match evaluate(&usual, 112) {
-            Fate::Dropped(location) => {
+            Disposition::Dropped(location) => {
                 assert_eq!(
                     (location.family, &*location.table, &*location.chain),
                     ("inet", "f", "input")
@@ -515,10 +515,10 @@ fn foreign_rules_are_evaluated_without_sending_a_packet() {
         ] {
             let rule = format!("rule inet f input {rule}");
             let rules: Vec<&str> = usual.into_iter().chain([rule.as_str()]).collect();
-            assert_eq!(evaluate(&rules, 112), Fate::Passes, "{rule}");
+            assert_eq!(evaluate(&rules, 112), Disposition::Passes, "{rule}");
         }
         let limited = [STRICT, "rule inet f input limit rate 5/second accept"];
-        assert_eq!(evaluate(&limited, 112), Fate::Unknown);
+        assert_eq!(evaluate(&limited, 112), Disposition::Unknown);
         let open = "chain inet f input { type filter hook input priority 0 ; }";
         let rules = [
             open,
@@ -527,9 +527,9 @@ fn foreign_rules_are_evaluated_without_sending_a_packet() {
             "rule inet f input jump checks",
         ];
         assert!(
-            matches!(evaluate(&rules, 112), Fate::Dropped(location) if location.rule.is_some())
+            matches!(evaluate(&rules, 112), Disposition::Dropped(location) if location.rule.is_some())
         );
-        assert_eq!(evaluate(&rules, 89), Fate::Passes);
+        assert_eq!(evaluate(&rules, 89), Disposition::Passes);
     });
 }
 
@@ -538,15 +538,15 @@ fn the_guard_against_saved_copies_does_not_hide_our_drops() {
     inside(|| {
         nftables().apply(&firewall(&[closed("198.51.100.1")], &[])).unwrap();
         let header = [0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0, 198, 51, 100, 9, 198, 51, 100, 1];
-        let result = Ruleset::read().expect("the rules").fate(&Packet {
+        let result = Ruleset::read().expect("the rules").evaluate(&Packet {
             family: Family::V4,
             interface: ("lo", 1),
-            leaves: false,
+            is_outgoing: false,
             protocol: 17,
             is_new: true,
             network: &header.map(Some),
             transport: &[],
         });
-        assert!(matches!(result, Fate::Dropped(_)), "{result:?}");
+        assert!(matches!(result, Disposition::Dropped(_)), "{result:?}");
     });
 }

@@ -51,7 +51,7 @@ pub struct Head {
 
 /// Why a message does not answer the query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Stray {
+pub enum Unrelated {
     /// Fewer than twelve bytes.
     #[error("of {0} bytes")]
     Short(usize),
@@ -63,15 +63,15 @@ pub enum Stray {
 
 /// Decodes the header of a response. The records are not checked: a response without an error
 /// succeeds even if its records are invalid.
-pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Stray> {
+pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Unrelated> {
     let [i, d, flags, code, _, _, an, count, _, _, _, _, ..] = bytes else {
-        return Err(Stray::Short(bytes.len()));
+        return Err(Unrelated::Short(bytes.len()));
     };
     if u16::from_be_bytes([*i, *d]) != query.id {
-        return Err(Stray::OtherId);
+        return Err(Unrelated::OtherId);
     }
     if flags & 0x80 == 0 {
-        return Err(Stray::IsQuery);
+        return Err(Unrelated::IsQuery);
     }
     Ok(Head {
         code: code & 0xf,

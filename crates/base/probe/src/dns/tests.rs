@@ -31,9 +31,9 @@ fn response_headers_are_decoded() {
     let read = |bytes: &[u8]| head(bytes, &query);
     let response = [1, 2, 0x81, 0x80, 0, 1, 0, 7, 0, 0, 0, 0];
     assert_eq!(read(&response), Ok(Head { code: 0, truncated: false, answers: 7 }));
-    assert_eq!(read(&response[..11]), Err(Stray::Short(11)));
-    assert_eq!(read(&[9, 2, 0x81, 0x80, 0, 1, 0, 7, 0, 0, 0, 0]), Err(Stray::OtherId));
-    assert_eq!(read(query.bytes()), Err(Stray::IsQuery));
+    assert_eq!(read(&response[..11]), Err(Unrelated::Short(11)));
+    assert_eq!(read(&[9, 2, 0x81, 0x80, 0, 1, 0, 7, 0, 0, 0, 0]), Err(Unrelated::OtherId));
+    assert_eq!(read(query.bytes()), Err(Unrelated::IsQuery));
     let refused = read(&[1, 2, 0x83, 0x85, 0, 1, 0, 0, 0, 0, 0, 0]);
     assert_eq!(refused, Ok(Head { code: 5, truncated: true, answers: 0 }));
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::response::{End, Malformed, Piece};
 use crate::outcome::{Cause, Seconds};
-use crate::regex::{Pattern, SEARCHED, SearchFailure};
+use crate::regex::{Pattern, MAX_SEARCHED, SearchFailure};
 
 /// A page and its expected response.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -105,10 +105,10 @@ impl From<HttpFailure> for Cause {
         use SearchFailure::{Busy, Unusable};
         match &failure {
             HttpFailure::NoUrl(_) | HttpFailure::Search { reason: Unusable(_), .. } => {
-                Self::ours(&failure, true)
+                Self::local(&failure, true)
             }
-            HttpFailure::Search { reason: Busy, .. } => Self::ours(&failure, false),
-            _ => Self::answer(&failure),
+            HttpFailure::Search { reason: Busy, .. } => Self::local(&failure, false),
+            _ => Self::bad_response(&failure),
         }
     }
 }
@@ -116,7 +116,7 @@ impl From<HttpFailure> for Cause {
 /// Collects what is needed to check a response. Its memory is bounded: a digest of the body, and the
 /// searched part of the text if there is an expression.
 #[derive(Debug)]
-pub struct Judge<'a> {
+pub struct Validator<'a> {
     page: &'a Page,
     digest: Option<Md5>,
     /// MD5 of a chunked body with its chunk headers, which Keepalived compares.
@@ -132,12 +132,12 @@ pub struct Judge<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Search {
     /// Headers and body.
-    pub answer: Vec<u8>,
+    pub response: Vec<u8>,
     /// Bytes of headers.
     pub head: usize,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Validator<'a> {
     pub fn new(page: &'a Page) -> Self {
         Self {
             page,
@@ -151,7 +151,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Processes a piece of the response.
-    pub fn take(&mut self, piece: &Piece<'_>) {
+    pub fn feed(&mut self, piece: &Piece<'_>) {
         self.ends_with_head = matches!(piece, Piece::Head(_));
         match piece {
             Piece::Head(head) => {
@@ -184,7 +184,7 @@ impl<'a> Judge<'a> {
     }
 
     fn store_for_search(&mut self, part: &[u8]) {
-        let room = self.head.saturating_add(SEARCHED);
+        let room = self.head.saturating_add(MAX_SEARCHED);
         if let Some(text) = &mut self.text {
             let room = room.saturating_sub(text.len());
             text.extend_from_slice(part.get(..room).unwrap_or(part));
@@ -192,7 +192,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks the status as soon as it is known.
-    pub fn status(&self, received: u16) -> Result<(), HttpFailure> {
+    pub fn check_status(&self, received: u16) -> Result<(), HttpFailure> {
         let expected: &[(u16, u16)] = match &*self.page.status {
             [] => &[(200, 299)],
             ranges => ranges,
@@ -207,7 +207,7 @@ impl<'a> Judge<'a> {
     ///
     /// A truncated body fails only if there is a digest; otherwise it is accepted, as in
     /// Keepalived.
-    pub fn body(&mut self, end: End) -> Result<Option<Search>, HttpFailure> {
+    pub fn check_body(&mut self, end: End) -> Result<Option<Search>, HttpFailure> {
         if let (Some(expected), Some(received)) = (self.page.digest, self.digest.take()) {
             let received: [u8; 16] = received.finalize().into();
             let framed = self.framed.take().map(|framed| <[u8; 16]>::from(framed.finalize()));
@@ -220,14 +220,14 @@ impl<'a> Judge<'a> {
                 });
             }
         }
-        Ok(self.text.take().map(|text| Search { head: self.head.min(text.len()), answer: text }))
+        Ok(self.text.take().map(|text| Search { head: self.head.min(text.len()), response: text }))
     }
 
     /// Checks the result of the search.
     ///
     /// # Errors
     /// The expression matched and must not, or the reverse, or the search did not run.
-    pub fn found(
+    pub fn check_match(
         &self,
         found: Result<Option<usize>, SearchFailure>,
         end: End,
@@ -299,7 +299,7 @@ struct SearchedBytes(u64);
 
 impl fmt::Display for SearchedBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let searched = u64::try_from(SEARCHED).unwrap_or(u64::MAX);
+        let searched = u64::try_from(MAX_SEARCHED).unwrap_or(u64::MAX);
         if self.0 > searched {
             write!(f, "the first {} of ", Thousands(searched))?;
         }

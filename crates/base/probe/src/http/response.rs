@@ -139,7 +139,7 @@ impl Response {
     ///
     /// # Errors
     /// The server does not speak HTTP. Do not call this again after an error.
-    pub fn take(
+    pub fn feed(
         &mut self,
         mut bytes: &[u8],
         on_piece: &mut dyn FnMut(Piece<'_>),
@@ -152,9 +152,9 @@ impl Response {
                     1
                 }
                 State::Body(_, body) if body.is_done() => break,
-                State::Body(_, body) if body.plain() > 0 => {
-                    let data = front(bytes, body.plain());
-                    body.passed(length(data));
+                State::Body(_, body) if body.spliceable_len() > 0 => {
+                    let data = front(bytes, body.spliceable_len());
+                    body.skip_data(length(data));
                     self.body += length(data);
                     on_piece(Piece::Body(data));
                     data.len()

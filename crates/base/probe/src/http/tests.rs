@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep};
 
 use super::Exchange;
-use super::expect::{HttpFailure, Judge, Page, Summary};
+use super::expect::{HttpFailure, Validator, Page, Summary};
 use super::response::{End, MAX_HEAD, Malformed, Piece, Progress, Response};
 use crate::outcome::Cause;
 use crate::regex::{Expression, Expressions, Pattern};
@@ -28,7 +28,7 @@ fn read(chunks: &[&[u8]]) -> Read {
     let (mut response, mut read) = (Response::new(), Read::default());
     let mut end = None;
     for chunk in chunks {
-        let progress = response.take(chunk, &mut |piece| match piece {
+        let progress = response.feed(chunk, &mut |piece| match piece {
             Piece::Head(head) => read.head.extend_from_slice(head),
             Piece::Body(part) => read.body.extend_from_slice(part),
             Piece::Framing(part) => read.framing.extend_from_slice(part),
@@ -209,18 +209,18 @@ fn regex(pattern: &str) -> Option<Box<Pattern>> {
 }
 
 fn validate(page: &Page, text: &[u8]) -> Result<Summary, HttpFailure> {
-    let (mut response, mut validator) = (Response::new(), Judge::new(page));
-    let progress = response.take(text, &mut |piece| validator.take(&piece))?;
+    let (mut response, mut validator) = (Response::new(), Validator::new(page));
+    let progress = response.feed(text, &mut |piece| validator.feed(&piece))?;
     let status = response.status().unwrap_or_default();
-    validator.status(status)?;
+    validator.check_status(status)?;
     let end = match progress {
         Progress::Complete => End::Complete,
         Progress::More => response.end()?,
     };
-    if let (Some(search), Some(regex)) = (validator.body(end)?, &page.regex) {
+    if let (Some(search), Some(regex)) = (validator.check_body(end)?, &page.regex) {
         let expression = Expression::new(regex).expect("an expression");
-        let found = expression.find_in_answer(&search.answer, search.head);
-        validator.found(found.map_err(Into::into), end)?;
+        let found = expression.find_in_response(&search.response, search.head);
+        validator.check_match(found.map_err(Into::into), end)?;
     }
     Ok(Summary { status, bytes: validator.bytes() })
 }
@@ -357,7 +357,7 @@ fn pause_longer_than_timeout_fails() {
     let (result, seconds) = run_exchange(|mut stream| async move {
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
-    let silence = Cause::NoAnswer { within: Duration::from_secs(3) };
+    let silence = Cause::Timeout { within: Duration::from_secs(3) };
     assert_eq!((result, seconds), (Err(silence), 3));
 }
 

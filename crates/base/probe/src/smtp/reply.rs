@@ -32,7 +32,7 @@ impl ReplyReader {
     }
 
     /// Appends received bytes.
-    pub fn take(&mut self, bytes: &[u8]) {
+    pub fn feed(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
     }
 

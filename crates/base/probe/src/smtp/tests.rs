@@ -12,7 +12,7 @@ use super::*;
 fn replies(chunks: &[&[u8]]) -> (Vec<u16>, Option<Malformed>) {
     let (mut reader, mut read) = (ReplyReader::new(), Vec::new());
     for chunk in chunks {
-        reader.take(chunk);
+        reader.feed(chunk);
         loop {
             match reader.reply() {
                 Ok(Some(reply)) => read.push(reply),
@@ -147,7 +147,7 @@ fn silent_server_times_out() {
     let mut target = Target::new(listener.local_addr().expect("socket address"));
     target.timeout = Duration::from_millis(100);
     let failure = check(vec![target]).expect_err("a timeout");
-    assert_eq!(failure.cause, Cause::NoAnswer { within: Duration::from_millis(100) });
+    assert_eq!(failure.cause, Cause::Timeout { within: Duration::from_millis(100) });
 }
 
 #[test]

@@ -81,12 +81,12 @@ pub fn parent_of(pid: u32) -> Option<u32> {
 }
 
 /// Whether a process is stopped by a signal (SIGSTOP) or a debugger.
-pub fn is_held(pid: u32) -> bool {
+pub fn is_stopped(pid: u32) -> bool {
     Stat::open(pid).and_then(|stat| stat.read()).is_some_and(|now| matches!(now.state, b'T' | b't'))
 }
 
 /// The pid of the listening process at the other end of a unix connection.
-pub fn at_other_end(connection: impl AsFd) -> Option<u32> {
+pub fn peer_pid(connection: impl AsFd) -> Option<u32> {
     let credentials = getsockopt(&connection, PeerCredentials).ok()?;
     u32::try_from(credentials.pid()).ok().filter(|pid| *pid > 0)
 }
@@ -273,7 +273,7 @@ impl Command {
 
     /// Blocks all signals but SIGKILL. `systemctl kill -s HUP` and `killall` send them to each process of a service.
     #[must_use]
-    pub fn deaf(mut self) -> Self {
+    pub fn block_all_signals(mut self) -> Self {
         self.blocks_all_signals = true;
         self
     }
@@ -294,7 +294,7 @@ impl Command {
 
     /// Removes the protection from the OOM killer that the program would inherit.
     #[must_use]
-    pub fn gives_way(mut self) -> Self {
+    pub fn without_oom_protection(mut self) -> Self {
         self.drops_oom_protection = true;
         self
     }
@@ -426,7 +426,7 @@ pub struct Child {
     pid: i32,
     pidfd: OwnedFd,
     status: Option<ExitStatus>,
-    /// Open from the first [`Self::is_ending`] on.
+    /// Open from the first [`Self::is_exiting`] on.
     stat: Option<Stat>,
     lifeline: Option<Lifeline>,
 }
@@ -449,7 +449,7 @@ impl Child {
 
     /// Whether the process has started to exit, and so does no more work. No event reports this, and the exit does not
     /// complete while one of its threads waits for a disk.
-    pub fn is_ending(&mut self) -> bool {
+    pub fn is_exiting(&mut self) -> bool {
         // `PF_EXITING`, and `PF_SIGNALED`: a core dump comes before the exit, and waits for all threads too.
         const ENDING: u32 = 0x4 | 0x400;
         if self.stat.is_none() {

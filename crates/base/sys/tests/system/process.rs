@@ -195,7 +195,7 @@ fn a_program_ends_with_the_thread_that_started_it() {
 fn program_with_blocked_signals_is_ended_only_by_sigkill() {
     for (blocks_all, last) in [(false, SIGTERM), (true, SIGKILL)] {
         let sleeper = Command::new("/bin/sleep").args(["1000"]);
-        let mut child = if blocks_all { sleeper.deaf() } else { sleeper }.spawn().unwrap();
+        let mut child = if blocks_all { sleeper.block_all_signals() } else { sleeper }.spawn().unwrap();
         for signal in [SIGTERM, SIGKILL] {
             // The first may have ended it.
             let _ = child.signal(signal);
@@ -330,7 +330,7 @@ fn limits_and_scheduling_are_restored_for_programs() {
         sys::limits::remember();
         let score = || shell("cat /proc/self/oom_score_adj");
         assert!(!is_oom_protected || output(score()) == "-5\n");
-        assert!(!is_oom_protected || output(score().gives_way()) == "0\n");
+        assert!(!is_oom_protected || output(score().without_oom_protection()) == "0\n");
         let report = "ulimit -n; ulimit -c; nice; taskset -p $$ | sed 's/.*: //'; \
                       ulimit -Hn";
         let before = output(shell(report));

@@ -47,7 +47,7 @@ fn files_are_not_reloaded_while_a_check_is_pending() {
     let settings = Settings { verify: true, ca: Some(ca), ..Settings::default() };
     let clients = Clients::default();
     let reload = || {
-        clients.read_files_again();
+        clients.reload_files();
         clients.config_at(&settings, Instant::now()).expect("a client")
     };
     let first = reload();
@@ -90,7 +90,7 @@ fn keys_encrypted_by_openssl_are_decrypted() {
             .output()
             .expect("run openssl");
         assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
-        let key_error = |password| match with(password).objection() {
+        let key_error = |password| match with(password).load_error() {
             None => None,
             Some(TlsFailure::Key { error, .. }) => Some(error),
             Some(other) => panic!("{command}: {other}"),
@@ -107,7 +107,7 @@ fn keys_encrypted_by_openssl_are_decrypted() {
         }
     }
     std::fs::write(&key, "nothing").expect("write file");
-    let missing = with(None).objection().expect("an error");
+    let missing = with(None).load_error().expect("an error");
     assert!(matches!(missing, TlsFailure::Key { error: KeyError::Missing, .. }), "{missing}");
 }
 
@@ -122,7 +122,7 @@ fn unusable_client_key_is_rejected_and_v1_certificate_is_accepted() {
     };
     let error_with = |key: &str| {
         let [certificate, key] = ["old.pem", key].map(|it| Some(directory.path().join(it)));
-        Settings { certificate, key, ..Settings::default() }.objection()
+        Settings { certificate, key, ..Settings::default() }.load_error()
     };
     certificate(&directory.path().join("old.pem"));
     openssl("genrsa -out short.key 1024");

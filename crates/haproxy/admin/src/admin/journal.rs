@@ -222,7 +222,7 @@ fn reason(proxy: &ProxyState) -> Option<(String, &'static str)> {
     });
     let recent = all.filter(|(_, failures)| failures.last < RECENT_SECONDS);
     let (server, commonest) = recent.max_by_key(|(_, failures)| failures.count)?;
-    Some((format!("{server}: {}", commonest.what()), commonest.next()))
+    Some((format!("{server}: {}", commonest.what()), commonest.hint()))
 }
 
 /// The certificates presented to clients, each file once.
@@ -236,7 +236,7 @@ fn overdue(generation: &Generation) -> BTreeMap<&Path, Range<i64>> {
     let binds = generation.config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let certificates = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|it| &it.certificates);
     certificates
-        .filter_map(|it| Some((it.path.as_path(), it.overdue(&generation.config)?)))
+        .filter_map(|it| Some((it.path.as_path(), it.overdue_period(&generation.config)?)))
         .collect()
 }
 

@@ -2,7 +2,7 @@
 
 use proxy_core::state::{Generation, ProxyState, ServerState, health};
 use proxy_io::lock::lock;
-use proxy_select::health::{Event, Order as HealthCommand};
+use proxy_select::health::{Event, AdminCommand as HealthCommand};
 use sample::termination::Cause;
 
 /// A command on a server.
@@ -49,7 +49,7 @@ impl ServerCommand {
     /// Whether the command has any effect on this server.
     pub(crate) fn applies_to(self, server: &ServerState) -> bool {
         match self {
-            Self::Health(command) => lock(&server.health).heeds(command),
+            Self::Health(command) => lock(&server.health).is_affected_by(command),
             Self::Shutdown => true,
         }
     }
@@ -64,7 +64,7 @@ pub(crate) fn execute(
 ) {
     match command {
         ServerCommand::Health(command) => {
-            health::report_event(generation, proxy, server, Event::Order(command), None);
+            health::report_event(generation, proxy, server, Event::Command(command), None);
         }
         ServerCommand::Shutdown => {
             generation.process.clients.cancel_on_server(server, Cause::Killed);

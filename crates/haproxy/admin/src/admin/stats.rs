@@ -110,7 +110,7 @@ pub(crate) fn respond(
     let options = UriOptions::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
     if head.method() == b"POST" {
         // Guard against CSRF: a browser submits any site's forms with its user's address and password.
-        let is_allowed = admin && !http::url::is_foreign(head);
+        let is_allowed = admin && !http::url::is_cross_site(head);
         let outcome = match body {
             _ if !is_allowed => Outcome::of("DENY"),
             Some(form) => form::execute(generation, &scope(settings, proxy), form),

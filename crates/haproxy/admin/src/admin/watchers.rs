@@ -17,7 +17,7 @@ use control::proxy::{
     ProxyStatus, Server, Traffic,
 };
 use control::requests::Batch;
-use findings::render::whole;
+use findings::render::mask_file;
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
 use haproxy_cfg::model::bind::Endpoint;
@@ -565,7 +565,7 @@ fn status(generation: &Generation) -> ProxyStatus {
 fn configuration(generation: &Generation) -> ProxyConfiguration {
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
-        text: whole::<HaProxy>(file.text()),
+        text: mask_file::<HaProxy>(file.text()),
     };
     let files = generation.config.sources.files().map(|(_, it)| file(it)).collect();
     ProxyConfiguration { pid: std::process::id(), files }

@@ -327,7 +327,7 @@ impl CheckConnection {
         deadline.connected();
         if !graceful_close && let Some(options) = socket.options() {
             // A reset frees the server's port and ours at once.
-            sys::closing::by_reset(&*options);
+            sys::closing::set_abortive(&*options);
         }
         // Otherwise a segment would wait for the ACK of the previous one, and a reset would drop it.
         let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
@@ -400,7 +400,7 @@ impl CheckConnection {
             let greeted = poll_fn(|context| stream.poll_peer_settings(context));
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
-            let limits = Limits { head: usize::MAX, fields: usize::MAX };
+            let limits = Limits { head: usize::MAX, headers: usize::MAX };
             // Only a valid request can be translated to HTTP/2.
             let Ok(Some(parsed)) = h1::parse_request(bytes, &mut head, &limits, true) else {
                 return Err(
@@ -458,7 +458,7 @@ impl CheckConnection {
             return;
         }
         if let Some(options) = self.transport.options() {
-            sys::closing::in_order(&*options);
+            sys::closing::set_graceful(&*options);
         }
         let _ = timeout(Duration::from_millis(100), self.transport.close()).await;
     }
@@ -517,7 +517,7 @@ async fn connect(
 fn connect_verdict(cause: Cause, spec: &ConnectSpec<'_>) -> Verdict {
     let problem = |info: &str| Verdict::new(Status::L4Connection).info(info);
     match cause {
-        Cause::NoAnswer { .. } => Verdict::new(Status::L4Timeout),
+        Cause::Timeout { .. } => Verdict::new(Status::L4Timeout),
         Cause::Refused if spec.names_errno => {
             problem("ECONNREFUSED returned by OS (Connection refused)")
         }

@@ -81,7 +81,7 @@ fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Opt
 /// The part of a response that is searched. HAProxy sees at most `tune.bufsize` bytes, head included. A negated pattern
 /// may appear later in a good response, as in the scripts at the end of a page.
 fn search_window<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
-    let head: usize = run.txn.response.fields().map(|(name, value)| name.len() + value.len()).sum();
+    let head: usize = run.txn.response.headers().map(|(name, value)| name.len() + value.len()).sum();
     let max_len = run.subject.generation.config.global.tune.buffer.saturating_sub(head).max(1);
     match all.data.get(..max_len) {
         Some(data) if expect.negated => Bytes { data, complete: true },
@@ -170,7 +170,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                 return Some(Err(failure));
             }
             let (name, value) = (wanted(run, name), value.as_ref().map(|it| wanted(run, it)));
-            head.fields().any(|(header_name, content)| {
+            head.headers().any(|(header_name, content)| {
                 let is = |wanted: &Option<Cow<'_, Patterns>>, text: &[u8]| {
                     wanted
                         .as_ref()

@@ -220,7 +220,7 @@ impl Run<'_> {
                 let head = &mut self.txn.response;
                 let fields = self.subject.generation.config.global.tune.max_headers;
                 // The buffer limits the bytes.
-                let limits = Limits { head: usize::MAX, fields };
+                let limits = Limits { head: usize::MAX, headers: fields };
                 // A head that would give clients a 502 fails the check. That of a multiplexed stream is already
                 // validated.
                 let proxy = &self.subject.proxy.config;

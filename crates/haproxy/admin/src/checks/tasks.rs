@@ -269,7 +269,7 @@ impl CheckTasks {
                 }
                 _ => {
                     let health = lock(&subject.server.health);
-                    let soon = (is_reload || health.has_chance()).then(|| after(soon));
+                    let soon = (is_reload || health.has_fast_rise()).then(|| after(soon));
                     (&checks.next_check, soon, health.interval())
                 }
             };

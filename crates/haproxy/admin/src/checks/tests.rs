@@ -3,7 +3,7 @@
 use haproxy_cfg::model::Config;
 use proxy_core::build::Cause;
 use proxy_core::state::health::{report_event, sync_pool};
-use proxy_select::health::Order;
+use proxy_select::health::AdminCommand;
 
 use super::*;
 
@@ -48,12 +48,12 @@ fn real_time_an_outage_that_another_thread_ended_is_not_recorded_as_ongoing() {
         let generation = generation("");
         let web = &generation.proxies[0];
         let command = |command, reason| {
-            report_event(&generation, web, &web.servers[0], Event::Order(command), reason);
+            report_event(&generation, web, &web.servers[0], Event::Command(command), reason);
         };
         std::thread::scope(|threads| {
-            threads.spawn(|| command(Order::Down, Some(reason.as_str())));
+            threads.spawn(|| command(AdminCommand::Down, Some(reason.as_str())));
             until(|| lock(&web.pool).usable() == (0, 0));
-            command(Order::Up, None);
+            command(AdminCommand::Up, None);
         });
         assert!(!web.outages.set(false, proxy_core::state::time()));
     }

@@ -98,7 +98,7 @@ pub(super) struct PeerConnection<'a> {
     pub(super) role: Role,
     pub(super) timed: bool,
     pub(super) positions: Vec<Position>,
-    /// See [`Session::recall`].
+    /// See [`Session::restore_digests`].
     pub(super) digests: Vec<u64>,
 }
 
@@ -115,7 +115,7 @@ impl PeerConnection<'_> {
         let section = self.section;
         let tables = std::sync::Arc::clone(&section.stats.tables);
         let mut session = Session::new(tables, &self.positions, self.timed, time());
-        session.recall(&self.digests);
+        session.restore_digests(&self.digests);
         if self.role == Role::Successor {
             session.teach();
         }
@@ -141,7 +141,7 @@ impl PeerConnection<'_> {
                 out.clear();
                 sent = 0;
                 let learning = section.learning.borrow();
-                session.hold_back(learning.is_taught());
+                session.pause_changes(learning.is_learning());
                 session.poll_output(learning.is_complete(), time(), &mut out);
             }
             save_progress(&session);
@@ -194,19 +194,19 @@ impl PeerConnection<'_> {
         while let Some(event) = session.poll_event() {
             changed = true;
             match (event, self.role) {
-                (Event::Asked, Role::Peer(peer)) => learning.is_asked(peer),
-                (Event::Taught(complete), Role::Peer(peer)) => {
-                    learning.taught(peer, complete, time());
+                (Event::ResyncRequested, Role::Peer(peer)) => learning.peer_requested(peer),
+                (Event::ResyncFinished(complete), Role::Peer(peer)) => {
+                    learning.peer_finished(peer, complete, time());
                 }
-                (Event::Taught(complete), _) => learning.succeeded(complete, time()),
-                (Event::Learned, Role::Successor) => return true,
+                (Event::ResyncFinished(complete), _) => learning.predecessor_finished(complete, time()),
+                (Event::ResyncConfirmed, Role::Successor) => return true,
                 _ => {}
             }
         }
         if let Role::Peer(peer) = self.role
-            && learning.asks(peer, has_received && session.has_caught_up())
+            && learning.should_request(peer, has_received && session.has_caught_up())
         {
-            session.ask();
+            session.request_resync();
         }
         drop(learning);
         if changed {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ::peers::{Greeting, Learning, Position, Shared, Status};
+use ::peers::{PeerHello, Learning, Position, Shared, Status};
 use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::state::time;
 use proxy_io::lock::lock;
@@ -85,7 +85,7 @@ impl Section {
             .iter()
             .map(|peer| before?.plan.peers.iter().position(|it| it.name == peer.name));
         let learning = match before {
-            Some(before) => before.learning_for(&plan).among(indexes.clone()),
+            Some(before) => before.learning_for(&plan).with_peers(indexes.clone()),
             None => Learning::new(plan.peers.len(), has_predecessor, time()),
         };
         let members = indexes.map(|index| {
@@ -133,7 +133,7 @@ impl Section {
             next.tables.iter().any(|new| new.name == old.name && !same_table(old, new))
         };
         if self.plan.tables.iter().any(|old| old.table.last_change() > 0 && is_copied(old)) {
-            learning.lose_changes();
+            learning.note_unsendable_changes();
         }
         learning
     }
@@ -227,7 +227,7 @@ impl Section {
         &self,
         bound: &BoundSocket,
         mut socket: Socket,
-    ) -> io::Result<(usize, Greeting, Transport, Vec<u8>)> {
+    ) -> io::Result<(usize, PeerHello, Transport, Vec<u8>)> {
         // Regardless of `accept-proxy`: HAProxy 2.6 sends no header despite `send-proxy`, and nothing depends on a
         // peer's address.
         skip_proxy_header(&mut socket).await?;
@@ -235,7 +235,7 @@ impl Section {
             Some(acceptor) => Transport::accept_tls(acceptor, socket, &mut None).await?.0,
             None => Transport::Plain(socket),
         };
-        let (greeting, early) = connection::read_message(&mut stream, Greeting::read).await?;
+        let (greeting, early) = connection::read_message(&mut stream, PeerHello::read).await?;
         let found = greeting.and_then(|greeting| Ok((self.identify(&greeting)?, greeting)));
         if let Ok((peer, _)) = &found
             && self.keeps_outgoing_connection(*peer)
@@ -245,7 +245,7 @@ impl Section {
             lock(&self.stats.members[*peer].state).collisions += 1;
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        let status = found.as_ref().err().copied().unwrap_or(Status::Welcome);
+        let status = found.as_ref().err().copied().unwrap_or(Status::Accepted);
         stream.send(format!("{}\n", status.code()).as_bytes()).await?;
         match found {
             Ok((peer, greeting)) => Ok((peer, greeting, stream, early)),
@@ -261,9 +261,9 @@ impl Section {
     }
 
     /// The index of the connecting peer.
-    fn identify(&self, greeting: &Greeting) -> Result<usize, Status> {
+    fn identify(&self, greeting: &PeerHello) -> Result<usize, Status> {
         if *greeting.to != *self.plan.local_name {
-            return Err(Status::NotMe);
+            return Err(Status::WrongName);
         }
         let index = self.plan.peers.iter().position(|peer| *peer.name == *greeting.from);
         let index = index.ok_or(Status::Unknown)?;
@@ -271,7 +271,7 @@ impl Section {
         // After reloads in quick succession several processes hand over their tables, one at a time. The PID proves
         // nothing: in another container it may equal ours.
         if own && self.members[index].session.get().is_some() {
-            return Err(Status::Later);
+            return Err(Status::TryAgain);
         }
         Ok(index)
     }
@@ -363,7 +363,7 @@ impl Section {
                 break made?.0;
             }
         };
-        let greeting = Greeting {
+        let greeting = PeerHello {
             minor: 1,
             to: name.to_owned(),
             from: self.plan.local_name.to_string(),
@@ -377,7 +377,7 @@ impl Section {
             (state.status, state.last_handshake) = (Some(status), Some(Instant::now()));
         }
         match status {
-            Status::Welcome => Ok((stream, early)),
+            Status::Accepted => Ok((stream, early)),
             status => Err(io::Error::other(status.to_string())),
         }
     }
@@ -386,7 +386,7 @@ impl Section {
     async fn serve(
         &self,
         index: usize,
-        greeting: Option<Greeting>,
+        greeting: Option<PeerHello>,
         stream: Transport,
         early: Vec<u8>,
         role: Role,
@@ -416,7 +416,7 @@ impl Section {
             });
             (state.active, state.addresses) = (true, ends);
             state.error.clear();
-            (state.status, state.last_handshake) = (Some(Status::Welcome), Some(Instant::now()));
+            (state.status, state.last_handshake) = (Some(Status::Accepted), Some(Instant::now()));
         }
         let replaced = async {
             loop {
@@ -448,7 +448,7 @@ impl Section {
         let mut state = lock(&self.stats.members[index].state);
         match ended {
             Ended::Replaced => state.collisions += 1,
-            Ended::Fault(::peers::Fault::Silent) => state.faults.1 += 1,
+            Ended::Fault(::peers::Fault::Timeout) => state.faults.1 += 1,
             Ended::Fault(fault) => {
                 state.faults.0 += 1;
                 let name = &self.plan.peers[index].name;
@@ -466,7 +466,7 @@ impl Section {
         }
         // A resync request in this session gets no response now, even if there is a newer session with the peer.
         if let Role::Peer(peer) = role {
-            self.learning.borrow_mut().lost(peer, time());
+            self.learning.borrow_mut().peer_disconnected(peer, time());
             self.publish_learning();
         }
     }

@@ -186,7 +186,7 @@ impl Snapshot {
 mod tests {
     use haproxy_cfg::{Memory, Options};
     use proxy_core::state::health::report_event;
-    use proxy_select::health::{Event, Order};
+    use proxy_select::health::{Event, AdminCommand};
     use proxy_select::stick::Key;
 
     use super::*;
@@ -217,7 +217,7 @@ mod tests {
             (Some(Resolution::Address(at, None)), Some(at));
         assert_eq!(since_load(&generation), []);
 
-        report_event(&generation, backend, &backend.servers[0], Event::Order(Order::Drain), None);
+        report_event(&generation, backend, &backend.servers[0], Event::Command(AdminCommand::Drain), None);
         lock(&backend.pool).set_weight(0, 7);
         generation.tables["x"].touch(&Key::Integer(1), time());
         generation.config.lists[0].ensure("k", Some("w")).unwrap();

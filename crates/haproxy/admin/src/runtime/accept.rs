@@ -36,7 +36,7 @@ use proxy_transport::{sockopt, tls};
 use sample::Needs;
 use sample::inputs::{Connection, TransportInfo};
 use socket2::SockRef;
-use sys::accept::Choice;
+use sys::accept::TcpOption;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -159,11 +159,11 @@ impl ListenerContext {
             let _ = socket.set_send_buffer_size(size as usize);
         }
         let _ =
-            sys::accept::set(&*self.bound.socket, Choice::DeferAccept(socket_options.defer.into()));
+            sys::accept::set(&*self.bound.socket, TcpOption::DeferAccept(socket_options.defer.into()));
         // 0 selects the system's setting.
         let _ = socket.set_tcp_notsent_lowat(socket_options.unsent.unwrap_or(0));
         let pending = if socket_options.fast_open { FAST_OPEN_BACKLOG } else { 0 };
-        let _ = sys::accept::set(&*self.bound.socket, Choice::FastOpen(pending));
+        let _ = sys::accept::set(&*self.bound.socket, TcpOption::FastOpen(pending));
     }
 }
 

@@ -145,7 +145,7 @@ async fn wait_for_hard_stop(
 
 /// Whether the client of a unix socket is this process.
 fn is_own_process(client: &Socket) -> bool {
-    let caller = client.options().and_then(|socket| sys::process::at_other_end(&*socket));
+    let caller = client.options().and_then(|socket| sys::process::peer_pid(&*socket));
     caller == Some(std::process::id())
 }
 

@@ -423,7 +423,7 @@ fn send_state_sends_the_server_its_state() {
 
 #[test]
 fn commands_and_traffic_errors_are_logged_like_checks() {
-    use proxy_select::health::{Event, Order};
+    use proxy_select::health::{Event, AdminCommand};
     let server = Server::start(false, Vec::new);
     let port = server.port;
     let mut fixture = Fixture::start(&format!(
@@ -435,11 +435,11 @@ fn commands_and_traffic_errors_are_logged_like_checks() {
     let proxy = Arc::clone(&fixture.generation.proxies[0]);
     let command = |fixture: &Fixture, command| {
         let server = &proxy.servers[1];
-        health::report_event(&fixture.generation, &proxy, server, Event::Order(command), None);
+        health::report_event(&fixture.generation, &proxy, server, Event::Command(command), None);
     };
-    command(&fixture, Order::Maintain);
+    command(&fixture, AdminCommand::Maintain);
     fixture.line("Server be/s2 is going DOWN for maintenance. 1 active");
-    command(&fixture, Order::Ready);
+    command(&fixture, AdminCommand::Ready);
     fixture.line("Server be/s2 is UP/READY (leaving forced maintenance).");
     for _ in 0..2 {
         let error = Some("L4 unsuccessful connection");

@@ -41,7 +41,7 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
         let all = scripts.functions().iter().filter(|function| function.kind == kind);
         all.map(|function| function.name.to_string()).collect()
     };
-    context.compiler.know_scripts(names(Kind::Fetch), names(Kind::Converter));
+    context.compiler.declare_scripts(names(Kind::Fetch), names(Kind::Converter));
     global.scripts = Some(Arc::new(scripts));
 }
 
@@ -142,7 +142,7 @@ impl lua::Host for LoadHost<'_, '_> {
                 Ok(vec![content.into()])
             }
             "log" => {
-                lua::say(args.first().and_then(Datum::int).unwrap_or(6), &text(1));
+                lua::log_message(args.first().and_then(Datum::int).unwrap_or(6), &text(1));
                 Ok(Vec::new())
             }
             "load map" => self.context.load_map(&text(0), &text(1)).map(|_| Vec::new()),
@@ -208,7 +208,7 @@ pub(crate) fn action(
         _ => return Err(bad(word, format!("'{}' cannot run scripts", args.keyword))),
     };
     let name = word.text.strip_prefix("lua.").unwrap_or_default();
-    let is_allowed = |function: &Function| function.places.iter().any(|it| it == rule_set);
+    let is_allowed = |function: &Function| function.contexts.iter().any(|it| it == rule_set);
     let name = format!("{rule_set} {name}");
     let function = function(&context.global, word, &name, Kind::Action, is_allowed)?;
     let what = format!("{} arguments", function.arguments);
@@ -236,7 +236,7 @@ pub(crate) fn filter(
 pub(crate) fn service(context: &Context<'_>, word: &Word) -> Result<Action, Fault> {
     let name = word.text.strip_prefix("lua.").unwrap_or_default();
     let mode = if context.list == list::REQUEST { "http" } else { "tcp" };
-    let has_mode = |function: &Function| function.places.iter().any(|it| it == mode);
+    let has_mode = |function: &Function| function.contexts.iter().any(|it| it == mode);
     let function = function(&context.global, word, name, Kind::Service, has_mode)?;
     Ok(Action::Service(Arc::clone(&function.name)))
 }

@@ -147,6 +147,6 @@ fn entry(line: &Line<'_>) -> Vec<Finding> {
     // HAProxy has no such warning, so `zero-warning` must not count it.
     let finding = Finding::warning(Syntax::EntryEnd, message).class(HaproxyLevel::Notice);
     let help = format!("{help}; if this is intended, add this comment line to the file: {LITERAL}");
-    findings.push(finding.at(rest, "").help(help).suggest(rest, "").unsure());
+    findings.push(finding.at(rest, "").help(help).suggest(rest, "").needs_review());
     findings
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use findings::files::ReadError;
 use findings::source::Span;
 use sample::variables::Scope;
-use sample::{Condition, Expression, Format, Makes, Mention, Needs, pattern, variables};
+use sample::{Condition, Expression, Format, FormatTarget, Mention, Needs, pattern, variables};
 
 use crate::diagnostics::{Consistency, Finding, Findings, Usage};
 use crate::files::inputs;
@@ -220,7 +220,7 @@ impl<'a> Context<'a> {
         name.clone_into(&mut self.name);
         self.saved.file = None;
         self.is_disabled = false;
-        self.compiler.begin(if section == "defaults" { "" } else { name });
+        self.compiler.start_proxy(if section == "defaults" { "" } else { name });
     }
 
     /// Records that `change` affects the line at `span`.
@@ -412,12 +412,12 @@ impl<'a> Context<'a> {
 
     /// Compiles a format for a header, a body or a name.
     pub(crate) fn format(&mut self, word: &Word) -> Result<Format, Fault> {
-        self.format_of(word, Makes::Message)
+        self.format_of(word, FormatTarget::Message)
     }
 
     /// Compiles a format whose values are not escaped: for a variable, or for data that a check sends or expects.
     pub(crate) fn value_format(&mut self, word: &Word) -> Result<Format, Fault> {
-        self.format_of(word, Makes::Value)
+        self.format_of(word, FormatTarget::Value)
     }
 
     /// Compiles the next word as a variable's format. The word may be missing, because a final `""`
@@ -426,7 +426,7 @@ impl<'a> Context<'a> {
         args.word().map_or_else(|| Ok(Format::literal("")), |word| self.value_format(word))
     }
 
-    fn format_of(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
+    fn format_of(&mut self, word: &Word, makes: FormatTarget) -> Result<Format, Fault> {
         let compiled = self.compiler.format(&word.text, makes);
         let compiled = compiled.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
         self.record_mentions(word.span);
@@ -448,7 +448,7 @@ impl<'a> Context<'a> {
     }
 
     /// Compiles a format that belongs to no rule: a log format or `unique-id-format`.
-    pub(crate) fn log_format(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
+    pub(crate) fn log_format(&mut self, word: &Word, makes: FormatTarget) -> Result<Format, Fault> {
         let compiled = self.compiler.format(&word.text, makes);
         self.record_mentions(word.span);
         self.unrepeatable_needs |= compiled.as_ref().map_or(Needs::empty(), Format::needs);

@@ -437,7 +437,7 @@ impl Certificate {
     /// The period in which renewal is overdue, up to the expiry, in Unix time. It lasts at most two
     /// weeks. certbot renews when a third of the lifetime is left, and Standfast at the latest when
     /// a sixth is left.
-    pub fn overdue(&self, config: &Config) -> Option<Range<i64>> {
+    pub fn overdue_period(&self, config: &Config) -> Option<Range<i64>> {
         const MAX_PERIOD: i64 = 14 * 86_400;
         let der = x509::from_pem(&self.pem)?;
         let own = x509::Certificate::parse(&der)?;

@@ -242,7 +242,7 @@ impl ServerCheck {
     /// The settings that determine the result of a check, without its schedule.
     ///
     /// The pattern lists every field, so that a new field forces a decision here.
-    pub fn probe(&self) -> impl PartialEq {
+    pub fn probe_settings(&self) -> impl PartialEq {
         let Self {
             enabled,
             port,

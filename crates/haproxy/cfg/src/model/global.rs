@@ -241,7 +241,7 @@ pub struct Tune {
     /// `tune.quic.…`
     pub quic: Quic,
     /// `tune.vars.…-max-size`
-    pub variables: sample::variables::Room,
+    pub variables: sample::variables::SizeLimits,
     /// `tune.rcvbuf.frontend`: for UDP sockets, which all clients share.
     pub datagrams_receive: Option<u32>,
     /// `tune.rcvbuf.client`
@@ -284,7 +284,7 @@ impl Default for Tune {
             h2_logged_errors: LoggedErrors::Stream,
             glitches: Glitches::default(),
             quic: Quic::default(),
-            variables: sample::variables::Room::default(),
+            variables: sample::variables::SizeLimits::default(),
             datagrams_receive: None,
             client_receive: None,
             client_send: None,

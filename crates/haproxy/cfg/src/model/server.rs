@@ -82,9 +82,9 @@ pub struct Server {
     /// `on-error`
     pub on_error: OnError,
     /// `on-marked-down shutdown-sessions`
-    pub shut_when_down: bool,
+    pub shutdown_sessions_when_down: bool,
     /// `on-marked-up shutdown-backup-sessions`
-    pub shut_backups_when_up: bool,
+    pub shutdown_backup_sessions_when_up: bool,
     /// `ssl` and its options.
     pub tls: Option<Box<ClientTls>>,
     /// `sni-auto`: the default for `sni` in `mode http`.

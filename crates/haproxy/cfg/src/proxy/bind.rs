@@ -225,7 +225,7 @@ fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(
         *known = Some(Vec::new());
         return Ok(());
     }
-    let number = |error: &str| error.parse().ok().or_else(|| sample::verdict_number(error));
+    let number = |error: &str| error.parse().ok().or_else(|| sample::verify_error_code(error));
     let numbers: Option<Vec<u32>> = word.text.split(',').map(number).collect();
     let numbers = numbers.ok_or_else(|| {
         let example = "10,X509_V_ERR_CERT_REVOKED";

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sample::{Format, Makes};
+use sample::{Format, FormatTarget};
 
 use crate::diagnostics::{Consistency, Finding};
 use crate::keyword::address::{Host, Port};
@@ -180,10 +180,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("init-state", CHOICE, |it| &mut it.server.initial),
     field("on-error", CHOICE, |it| &mut it.server.on_error),
     field("on-marked-down", words(&[("shutdown-sessions", true)]), |it| {
-        &mut it.server.shut_when_down
+        &mut it.server.shutdown_sessions_when_down
     }),
     field("on-marked-up", words(&[("shutdown-backup-sessions", true)]), |it| {
-        &mut it.server.shut_backups_when_up
+        &mut it.server.shutdown_backup_sessions_when_up
     }),
     // ---- connections --------------------------------------------------------------------------
     send_proxy!("send-proxy", true, 1,),
@@ -212,7 +212,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         });
         let id = id.ok_or_else(|| args.missing("a number from 0 to 255 in parentheses"))?;
         let format = match args.word().filter(|word| !word.text.is_empty()) {
-            Some(word) => context.log_format(word, Makes::Value)?,
+            Some(word) => context.log_format(word, FormatTarget::Value)?,
             None => Format::literal(""),
         };
         it.proxy_values.push((id, format));

@@ -326,7 +326,7 @@ fn returning_writer(proxy: &Proxy) -> Option<Finding> {
     let is_database = matches!(&proxy.checks_of(writer).kind, CheckKind::Protocol(it) if it.protocol == "mysql")
         || proxy.servers.iter().any(|it| it.address.port == Port::Fixed(MYSQL));
     let backup = proxy.servers.iter().find(|it| it.backup && !it.disabled)?;
-    let is_handled = !proxy.stick_rules.is_empty() || writer.shut_backups_when_up;
+    let is_handled = !proxy.stick_rules.is_empty() || writer.shutdown_backup_sessions_when_up;
     if proxy.mode != Mode::Tcp || !is_database || is_handled || !writer.check.enabled {
         return None;
     }

@@ -143,7 +143,7 @@ fn read_response(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault>
             (nul.into_bytes(), Some(cause))
         }
     };
-    let limits = http::h1::Limits { head: raw.len(), fields: 1000 };
+    let limits = http::h1::Limits { head: raw.len(), headers: 1000 };
     let mut head = http::Head::default();
     let cause = match http::h1::parse_response(&raw, &mut head, b"GET", &limits, true) {
         _ if raw.is_empty() => return Ok(raw.into()),

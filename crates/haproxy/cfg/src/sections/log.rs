@@ -1,7 +1,7 @@
 //! `log` lines.
 
 use sample::Mention;
-use sample::inputs::USUAL_RING;
+use sample::inputs::DEFAULT_RING;
 
 use crate::keyword::address::{Host, Port};
 use crate::keyword::arguments::{Args, Fault, bad, bad_name};
@@ -37,9 +37,9 @@ impl Choice for LineFormat {
 
 /// Adds the built-in ring, unless a section declares it.
 pub(crate) fn add_default_ring(rings: &mut Vec<Ring>) {
-    if rings.iter().all(|ring| ring.name != USUAL_RING) {
+    if rings.iter().all(|ring| ring.name != DEFAULT_RING) {
         rings.push(Ring {
-            name: USUAL_RING.to_owned(),
+            name: DEFAULT_RING.to_owned(),
             size: 1 << 20,
             format: Some(LineFormat::Timed),
             length: usize::MAX,

@@ -1,6 +1,6 @@
 //! `log-profile` sections, `log-steps`, and the arguments of `do-log`.
 
-use sample::{Makes, Origin};
+use sample::{FormatTarget, Origin};
 
 use crate::diagnostics::Consistency;
 use crate::keyword::allowed_in::ANY;
@@ -58,7 +58,7 @@ fn on(context: &mut Context<'_>, profile: &mut Profile, args: &mut Args<'_>) -> 
     step.drops = args.flag("drop");
     while args.has_more() {
         let is_structured = args.choice(&[("format", false), ("sd", true)])?;
-        let format = context.log_format(args.need("a format")?, Makes::Line)?;
+        let format = context.log_format(args.need("a format")?, FormatTarget::Line)?;
         *(if is_structured { &mut step.structured } else { &mut step.format }) = Some(format);
         step.drops = false;
     }

@@ -63,7 +63,7 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
                 // An empty hash matches no password.
                 let empty = word.with_text("");
                 let hash = args.word().unwrap_or(&empty);
-                if let Some(objection) = Password::objection(&hash.text) {
+                if let Some(objection) = Password::hash_error(&hash.text) {
                     // HAProxy has no such warning, so `zero-warning` must not count it. `!` is a
                     // deliberate way to lock an account.
                     let finding = Finding::warning(Usage::Value, objection)

@@ -5,7 +5,7 @@ use crate::version::{BASELINE, VARIABLE, Version, number as version};
 
 /// The names for which `feature()` is true.
 pub const FEATURES: &[&str] = {
-    let all = if lua::IS_THERE { ALL } else { ALL.split_at(1).1 };
+    let all = if lua::IS_AVAILABLE { ALL } else { ALL.split_at(1).1 };
     if cfg!(feature = "http3") { all } else { all.split_at(all.len() - 1).0 }
 };
 const ALL: &[&str] = &[

@@ -76,7 +76,7 @@ fn words(line: &str) -> Vec<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
-    use findings::render::shown;
+    use findings::render::mask_lines;
 
     use crate::HaProxy;
 
@@ -91,7 +91,7 @@ mod tests {
             "tracing-header api-key XX",
             "user password",
         ] {
-            assert_eq!(shown::<HaProxy>(&line.replace("XX", "sé1")), line.replace("XX", "****"));
+            assert_eq!(mask_lines::<HaProxy>(&line.replace("XX", "sé1")), line.replace("XX", "****"));
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn findings(pasted: &Pasted<'_>, span: Span) -> Vec<Finding> {
 }
 
 fn roles(words: &Words<'_>) -> Roles {
-    let (texts, ranges) = (words.texts(), words.places());
+    let (texts, ranges) = (words.texts(), words.ranges());
     let between = |first: usize, last: usize| ranges[first].start..ranges[last].end;
     if let Some(password) = password::of(words.line())
         && let Some(first) = ranges.iter().position(|word| word.end >= password.end)

@@ -111,7 +111,7 @@ impl ExtraFiles {
 
     /// The CA certificates, as PEM, from which [`Self::complete`] may remove a root. An OCSP
     /// request needs the issuer's certificate.
-    pub fn skipped(&self, pem: &[u8]) -> Vec<Arc<[u8]>> {
+    pub fn skipped_issuers(&self, pem: &[u8]) -> Vec<Arc<[u8]>> {
         if !self.skips_roots {
             return Vec::new();
         }
@@ -148,7 +148,7 @@ mod tests {
             [&[2, 1, 1][..], &algorithm, &name(issuer), &validity, &name(subject), &key].concat();
         let content = [&[0x30, content.len() as u8][..], &content, &algorithm, &[3, 1, 0]].concat();
         let der = [&[0x30, 0x81, content.len() as u8][..], &content].concat();
-        let digits = String::from_utf8(sample::in_base64(&der)).unwrap();
+        let digits = String::from_utf8(sample::encode_base64(&der)).unwrap();
         format!("{BEGIN}\n{digits}\n{END}\n")
     }
 

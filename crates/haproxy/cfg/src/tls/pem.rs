@@ -87,7 +87,7 @@ pub(crate) fn lacks_root(pem: &[u8]) -> bool {
     let blocks = x509::blocks(pem, "CERTIFICATE");
     let all: Vec<_> = blocks.iter().filter_map(|der| x509::Certificate::parse(der)).collect();
     all.iter().any(x509::Certificate::may_sign)
-        && all.iter().all(|it| it.issuer.plain() != it.subject.plain())
+        && all.iter().all(|it| it.issuer.canonical() != it.subject.canonical())
         && x509::blocks(pem, "TRUSTED CERTIFICATE").is_empty()
 }
 

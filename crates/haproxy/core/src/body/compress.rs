@@ -246,7 +246,7 @@ fn vary_on_encoding(response: &mut Head) {
     if response.all(b"vary").any(|value| list::has(value, b"accept-encoding")) {
         return;
     }
-    let last = response.fields().enumerate().rfind(|(_, (name, _))| *name == b"vary");
+    let last = response.headers().enumerate().rfind(|(_, (name, _))| *name == b"vary");
     match last.map(|(index, (_, value))| (index, value.to_vec())) {
         None => response.add(b"vary", b"Accept-Encoding"),
         Some((index, value)) if value.is_empty() => response.replace(index, b"Accept-Encoding"),
@@ -307,7 +307,7 @@ impl BodyCompressor {
         }
         // Compression changes the bytes, so a strong ETag becomes weak.
         let strong =
-            head.fields().position(|(name, tag)| name == b"etag" && !tag.starts_with(b"W/"));
+            head.headers().position(|(name, tag)| name == b"etag" && !tag.starts_with(b"W/"));
         if let Some(index) = strong {
             let weak = [b"W/", head.get(b"etag").unwrap_or_default()].concat();
             head.replace(index, &weak);

@@ -330,7 +330,7 @@ impl Flow {
                 from.input.consume(piece.consumed);
                 continue;
             }
-            match piece.instead {
+            match piece.replacement {
                 None => self.passthrough += piece.consumed,
                 Some(other) => {
                     self.head.extend_from_slice(&from.input.bytes()[..self.passthrough]);
@@ -364,7 +364,7 @@ impl Flow {
         if received < MIN_SPLICE / 2 {
             return from.take_from_stream(context);
         }
-        if self.body.plain() >= (received + 2 * MIN_SPLICE) as u64
+        if self.body.spliceable_len() >= (received + 2 * MIN_SPLICE) as u64
             && let Some([_, sink]) = self.splice_sockets(from, to)
         {
             sink.expect_splice();
@@ -380,12 +380,12 @@ impl Flow {
             return 0;
         }
         let path = self.splice_sockets(from, to);
-        let length = path.map_or(0, |[source, sink]| source.splice(sink, self.body.plain()));
+        let length = path.map_or(0, |[source, sink]| source.splice(sink, self.body.spliceable_len()));
         if length == 0 {
             let _ = to.transport.poll_flush(context);
         } else {
             self.is_bulk = length >= MIN_SPLICE;
-            self.body.passed(length as u64);
+            self.body.skip_data(length as u64);
             self.data += length as u64;
             self.spliced += length as u64;
             to.note_write();

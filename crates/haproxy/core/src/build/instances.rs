@@ -169,7 +169,7 @@ impl Difference {
             let weight = record.service.as_ref().filter(|_| !template.ignores_weight);
             let weight = weight.map(|it| it.weight);
             weight
-                .filter(|it| settings.takes_weight(*it, template.weight))
+                .filter(|it| settings.accepts_weight(*it, template.weight))
                 .unwrap_or(template.weight)
         };
         for server in &proxy.servers {

@@ -66,7 +66,7 @@ pub(crate) fn server(
     *lock(&new.checks.agent) = None;
     health.skip_slow_start();
     health.inherit_time(&before);
-    new.awaits_resolution.store(health.has_chance(), Ordering::Relaxed);
+    new.awaits_resolution.store(health.has_fast_rise(), Ordering::Relaxed);
     drop(health);
 
     // FastCGI connections, and tunnels through our own listeners, belong to the generation that made them.
@@ -82,7 +82,7 @@ pub(crate) fn server(
 fn probe<'a>(proxy: &'a Proxy, server: &'a Server) -> impl PartialEq + 'a {
     let source = server.source.as_ref().or(proxy.source.as_ref());
     (
-        (server.check.probe(), proxy.checks_of(server), proxy.timeouts.check),
+        (server.check.probe_settings(), proxy.checks_of(server), proxy.timeouts.check),
         (&server.track, &server.tls, &server.send_proxy, &server.protocol),
         (source, server.socks4, &server.namespace),
     )

@@ -159,7 +159,7 @@ fn only_a_reload_lets_one_check_bring_a_server_up() {
         let failed = health::Event::Check(health::Outcome::Failed);
         lock(&before.proxies[0].servers[0].health).handle(failed, time());
         let after = before.next((*generation(text, None).config).clone(), cause, None);
-        assert_eq!(lock(&after.proxies[0].servers[0].health).has_chance(), expected, "{cause:?}");
+        assert_eq!(lock(&after.proxies[0].servers[0].health).has_fast_rise(), expected, "{cause:?}");
     }
 }
 
@@ -291,7 +291,7 @@ fn the_indexes_of_servers_follow_commands() {
         for (index, line) in lines.iter().enumerate() {
             assert_eq!(proxy.server_index(&line.name), Some(index));
             assert_eq!(proxy.server_with_id(line.id), Some(index));
-            assert!(Arc::ptr_eq(&lock(&proxy.pool).who(index).unwrap().config, line));
+            assert!(Arc::ptr_eq(&lock(&proxy.pool).handle(index).unwrap().config, line));
         }
         let unused = (1..1000).find(|id| lines.iter().all(|it| it.id != *id));
         assert_eq!(Some(proxy.unused_server_id()), unused);

@@ -145,7 +145,7 @@ pub(super) fn freshness(
             Directive::NoStore
             | Directive::NoCache(_)
             | Directive::Private(_)
-            | Directive::Garbled => return None,
+            | Directive::Malformed => return None,
             Directive::SharedMaxAge(lifetime) => {
                 shared = Some(lifetime.filter(|seconds| *seconds > 0)?);
                 is_forbidden &= !shared_overrides;

@@ -107,7 +107,7 @@ pub(crate) fn prepare(
         return Err(txn.error(405));
     }
     // The service could authorize a different resource than the server sends.
-    if !h1::is_unequivocal(&txn.request) {
+    if !h1::has_unambiguous_target(&txn.request) {
         txn.set_termination(Cause::ProxyAbort, Phase::Request);
         return Err(txn.error(400));
     }
@@ -156,13 +156,13 @@ pub(crate) fn apply(
             return Err(txn.error(503));
         }
     };
-    for (name, value) in auth_response.head.fields() {
+    for (name, value) in auth_response.head.headers() {
         let name = String::from_utf8_lossy(name).replace(['-', ':'], "_");
         set_result_variable(txn, &format!("header.{name}"), Value::Text(value.to_vec().into()));
     }
     if allowed || service.continue_on_deny {
         copy_to_request(&service.request_headers, &auth_response.head, &mut txn.request);
-        for (name, value) in auth_response.head.fields() {
+        for (name, value) in auth_response.head.headers() {
             if matches_any(&service.response_headers, name) && !RESOURCE_HEADERS.contains(&name) {
                 txn.extensions.get_or_default::<Subrequests>().response_headers.add(name, value);
             }
@@ -179,7 +179,7 @@ pub(crate) fn apply(
 #[inline]
 pub(crate) fn add_given_headers(txn: &mut Transaction) {
     if let Some(subrequests) = txn.extensions.get_mut::<Subrequests>() {
-        for (name, value) in std::mem::take(&mut subrequests.response_headers).fields() {
+        for (name, value) in std::mem::take(&mut subrequests.response_headers).headers() {
             txn.response.add(name, value);
         }
     }
@@ -284,7 +284,7 @@ fn copy_to_request(names: &[String], response: &Head, request: &mut Head) {
     }
     let wanted = |name: &[u8]| matches_any(names, name);
     request.remove_matching(wanted);
-    for (name, value) in response.fields().filter(|(name, _)| wanted(name)) {
+    for (name, value) in response.headers().filter(|(name, _)| wanted(name)) {
         request.add(name, value);
     }
 }

@@ -42,7 +42,7 @@ pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
 }
 
 fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
-    has_valid_credentials(settings, txn.request.get(txn.record.login_field()))
+    has_valid_credentials(settings, txn.request.get(txn.record.authorization_header()))
 }
 
 /// `use-service prometheus-exporter`

@@ -32,7 +32,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use haproxy_cfg::model::action::Rule;
-use lua::{Datum, Kept, Kind, Step};
+use lua::{Datum, StoredValue, Kind, Step};
 use proxy_io::thread::current_number;
 use sample::inputs::{Call, Inputs};
 use sample::record::RuleError;
@@ -57,7 +57,7 @@ pub(crate) fn evaluate(
         Some(_) => (Kind::Converter, "Lua converter"),
         None => (Kind::Fetch, "Lua sample-fetch"),
     };
-    let Some(mut run) = scripts.begin(kind, call.name, current_number()) else {
+    let Some(mut run) = scripts.start(kind, call.name, current_number()) else {
         inputs.record.rule_error.set(Some(RuleError::Script));
         return None;
     };
@@ -70,7 +70,7 @@ pub(crate) fn evaluate(
     let mut context = ScriptContext::new(generation, Subject::Expression(inputs));
     // Once a server is connected, the inspected data is the response.
     context.of_response = inputs.record.connect >= 0;
-    let step = run.go(&mut context, &mut priv_value, args);
+    let step = run.step(&mut context, &mut priv_value, args);
     store_priv(inputs, priv_value);
     let reason = match step {
         // As in HAProxy the last of several results counts.
@@ -92,7 +92,7 @@ pub(crate) fn evaluate(
 #[derive(Default)]
 struct ScriptState {
     /// The value of `set_priv`; shared with a service.
-    priv_value: Rc<Cell<Option<Kept>>>,
+    priv_value: Rc<Cell<Option<StoredValue>>>,
     /// Calls by which fetches change the request or the response. Expressions cannot do that, so the calls wait for
     /// [`apply_deferred_changes`].
     changes: Vec<(String, Vec<Datum>)>,
@@ -110,11 +110,11 @@ impl ScriptState {
 }
 
 /// Takes the request's `set_priv` value while a script runs.
-fn take_priv(inputs: &Inputs<'_>) -> Option<Kept> {
+fn take_priv(inputs: &Inputs<'_>) -> Option<StoredValue> {
     inputs.private.borrow_mut().as_mut()?.downcast_mut::<ScriptState>()?.priv_value.take()
 }
 
-fn store_priv(inputs: &Inputs<'_>, priv_value: Option<Kept>) {
+fn store_priv(inputs: &Inputs<'_>, priv_value: Option<StoredValue>) {
     if priv_value.is_some() {
         ScriptState::edit(inputs, |private| private.priv_value.set(priv_value));
     }

@@ -397,7 +397,7 @@ impl Agents<'_> {
         let head = if is_response { &self.txn.response } else { &self.txn.request };
         let which = usize::from(is_response);
         // The limit never grows: `req.body_len` must be valid for each agent that was queried.
-        let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
+        let before = self.txn.overrides.body_limits[which].unwrap_or(usize::MAX);
         let room = self.txn.generation.body_capacity(head).min(before);
         let complete = data.len() <= room && framing::is_complete(input, framing);
         let received = Received {
@@ -430,7 +430,7 @@ impl Agents<'_> {
             frame::message(&message.name, arguments, &mut payload);
         }
         if has_body {
-            self.txn.overrides.body_rooms[which] = Some(room);
+            self.txn.overrides.body_limits[which] = Some(room);
         }
         (!payload.is_empty()).then_some(payload)
     }

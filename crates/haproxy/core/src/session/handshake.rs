@@ -197,7 +197,7 @@ async fn negotiate_tls(
                 }
                 Ok(Ok(_)) => (34, 0),
             };
-            if tls_info.as_ref().is_some_and(|it| it.verified.is_last_above) {
+            if tls_info.as_ref().is_some_and(|it| it.verified.is_last_from_ca) {
                 // The flaw is in the chain, not in the client's own certificate.
                 txn.client.error = 30;
             }

@@ -28,7 +28,7 @@ pub struct Activity {
 impl Activity {
     /// Takes a sample and computes the rates since the previous one.
     pub fn sample(&self, generation: &Generation) {
-        let now = (Instant::now(), sys::clock::used(), sent(generation));
+        let now = (Instant::now(), sys::clock::cpu_time(), sent(generation));
         let Some(before) = lock(&self.last_sample).replace(now) else { return };
         let elapsed = now.0.duration_since(before.0).as_secs_f64().max(0.001);
         let threads = f64::from(generation.process.threads);

@@ -201,7 +201,7 @@ impl Rate {
 
     /// Continues from the rate of another process.
     pub fn preload(&self, events: u32) {
-        self.rate.follow([0, 0, events], Time::from_millis(clock::tick()));
+        self.rate.set_parts([0, 0, events], Time::from_millis(clock::tick()));
     }
 
     /// Resets the peak (`clear counters`).

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
 use control::proxy;
-use control::proxy::Nature;
+use control::proxy::FailureCategory;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::record::Record;
@@ -45,7 +45,7 @@ struct Kind {
     /// `None`: a failed handshake, which has no termination state.
     termination: Option<Termination>,
     reason: String,
-    nature: Nature,
+    nature: FailureCategory,
     count: u64,
     /// The counts in the previous and in the current period.
     recent: [u64; 2],
@@ -87,21 +87,21 @@ pub fn next_period(generation: &Generation) {
 }
 
 /// Classifies a session, in case it has failed.
-pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
+pub(crate) fn nature(record: &Record, has_backend: bool) -> FailureCategory {
     let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
     if !has_backend {
-        Nature::Stray
+        FailureCategory::Stray
     } else if is_tunnel && record.termination == Termination::new(Cause::ServerTimeout, Phase::Data)
     {
-        Nature::Idle
+        FailureCategory::Idle
     } else {
-        Nature::Fault
+        FailureCategory::Fault
     }
 }
 
 impl Failures {
     /// Records a session's termination state if it is a failure. Client aborts and intended results of rules are not.
-    pub(crate) fn session_ended(&self, termination: Termination, nature: Nature) {
+    pub(crate) fn session_ended(&self, termination: Termination, nature: FailureCategory) {
         let Termination { cause, phase } = termination;
         if cause.is_server_or_proxy_error()
             || matches!((cause, phase), (Cause::ProxyAbort, Phase::Connect | Phase::Headers))
@@ -134,7 +134,7 @@ impl Failures {
                         | rustls::Error::DecryptError
                 )
             );
-            let nature = if is_rejected { Nature::Fault } else { Nature::Stray };
+            let nature = if is_rejected { FailureCategory::Fault } else { FailureCategory::Stray };
             self.record(None, proxy_transport::tls::describe_client_error(error), nature);
         }
     }
@@ -162,7 +162,7 @@ impl Failures {
         }
     }
 
-    fn record(&self, termination: Option<Termination>, reason: String, nature: Nature) {
+    fn record(&self, termination: Option<Termination>, reason: String, nature: FailureCategory) {
         let now = clock::now();
         let history = &mut *lock(&self.0);
         history.kinds.retain(|kind| now.saturating_sub(kind.last) < EXPIRY);
@@ -243,7 +243,7 @@ mod tests {
             (Cause::ProxyAbort, Phase::Request),
             (Cause::LocalResponse, Phase::Request),
         ] {
-            failures.session_ended(Termination { cause, phase }, Nature::Fault);
+            failures.session_ended(Termination { cause, phase }, FailureCategory::Fault);
         }
         failures.handshake_failed(&ErrorKind::UnexpectedEof.into());
         failures.connect_failed(&std::io::Error::other("its certificate has expired"));
@@ -263,12 +263,12 @@ mod tests {
         let aborted = Termination::new(Cause::ServerAbort, Phase::Headers);
         let share =
             |requests| failures.current(totals(requests)).pop().map(|it| (it.recent, it.among));
-        failures.session_ended(aborted, Nature::Fault);
+        failures.session_ended(aborted, FailureCategory::Fault);
         failures.next_period(totals(1000));
         assert_eq!(share(1000), Some((1, 1000)));
-        failures.session_ended(aborted, Nature::Fault);
+        failures.session_ended(aborted, FailureCategory::Fault);
         failures.next_period(totals(1001));
-        failures.session_ended(aborted, Nature::Fault);
+        failures.session_ended(aborted, FailureCategory::Fault);
         assert_eq!(share(1002), Some((2, 2)));
     }
 
@@ -288,7 +288,7 @@ mod tests {
         let is_idle = |http, status, bytes_read| {
             let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
             let termination = Termination::new(Cause::ServerTimeout, Phase::Data);
-            nature(&Record { termination, status, bytes_read, ..new }, true) == Nature::Idle
+            nature(&Record { termination, status, bytes_read, ..new }, true) == FailureCategory::Idle
         };
         assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
         assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));

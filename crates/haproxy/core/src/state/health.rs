@@ -12,7 +12,7 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_select::Time;
 use proxy_select::health::{
-    Cause, Change, Event, Health, Order, Outcome, Settings, State, Status, Tail, Verdict, View,
+    Cause, Change, Event, Health, AdminCommand, Outcome, Settings, State, Status, LogSuffix, Verdict, View,
 };
 use proxy_select::select::Usable;
 use sample::termination;
@@ -189,7 +189,7 @@ pub fn handle_event(
     }
     let generation = newer.as_deref().unwrap_or(generation);
     // A server whose check a command has enabled is checked soon.
-    let check_enabled = matches!(event, Event::Order(Order::Check(true)));
+    let check_enabled = matches!(event, Event::Command(AdminCommand::Check(true)));
     let now = Time::from_millis(clock::tick());
     let (changes, view, was_leaving) = {
         let (mut health, event) = lock_health(generation, server, event);
@@ -228,7 +228,7 @@ pub fn handle_event(
             log_check();
         }
         match change {
-            Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
+            Change::Down(_) | Change::Maintained { .. } if server.config.shutdown_sessions_when_down => {
                 generation.process.clients.cancel_on_server_since(
                     server,
                     termination::Cause::ServerDown,
@@ -237,7 +237,7 @@ pub fn handle_event(
             }
             // Shut down backup sessions only if their clients will find an active server.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
-                if server.config.shut_backups_when_up
+                if server.config.shutdown_backup_sessions_when_up
                     && !server.config.backup
                     && pool.active > 0 =>
             {
@@ -253,10 +253,10 @@ pub fn handle_event(
             _ => {}
         }
         if change.is_logged() && !context.silent {
-            let level = match change.tail() {
+            let level = match change.log_suffix() {
                 // Losing a server that already got no new clients is not an alert.
-                Tail::Left if !was_leaving => level::ALERT,
-                Tail::Left | Tail::Online | Tail::None => level::NOTICE,
+                LogSuffix::Left if !was_leaving => level::ALERT,
+                LogSuffix::Left | LogSuffix::Online | LogSuffix::None => level::NOTICE,
             };
             let is_logged_with_check = context.check.is_some() && proxy.config.options.log_checks;
             let published = context.check.as_ref().map(|it| it.verdict.published().to_string());
@@ -371,7 +371,7 @@ fn update_pool(
     let queued_before = pool.queued_at(index);
     for change in changes {
         match change {
-            Change::Weight(weight) if pool.takes_weight(*weight, server.config.weight) => {
+            Change::Weight(weight) if pool.accepts_weight(*weight, server.config.weight) => {
                 pool.set_weight(index, *weight);
             }
             Change::MaxConnections(limit) => pool.set_maxconn(index, *limit),
@@ -404,7 +404,7 @@ fn update_pool(
 pub fn sync_pool(proxy: &ProxyState) {
     let mut pool = lock(&proxy.pool);
     for index in 0..proxy.servers.len() {
-        let Some(usable) = pool.who(index).map(|it| lock(&it.health).usable()) else { break };
+        let Some(usable) = pool.handle(index).map(|it| lock(&it.health).usable()) else { break };
         proxy.refuse(&pool.set_usable(index, usable));
     }
     crate::state::slot::update_slow_starts(&mut pool);
@@ -487,14 +487,14 @@ impl PoolSnapshot {
             _ => "",
         };
         // Writing to a string cannot fail.
-        let _ = match change.tail() {
-            Tail::None => write!(text, "."),
-            Tail::Online => write!(
+        let _ = match change.log_suffix() {
+            LogSuffix::None => write!(text, "."),
+            LogSuffix::Online => write!(
                 text,
                 ". {active} active and {backups} backup servers online.{backup_note} \
                  {requeued} sessions requeued, {queued} total in queue."
             ),
-            Tail::Left => write!(
+            LogSuffix::Left => write!(
                 text,
                 ". {active} active and {backups} backup servers left.{backup_note} \
                  {sessions} sessions active, {requeued} requeued, {queued} remaining in queue."
@@ -509,14 +509,14 @@ fn check_log_line(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -
     let (counter, drained) = {
         let health = lock(&server.health);
         let counter = if check.kind == "Agent" { health.agent() } else { health.check() };
-        (counter, health.usable() == Usable::OnlyReturning)
+        (counter, health.usable() == Usable::OnlyPersistent)
     };
     let result = match check.verdict.status.outcome() {
         None | Some(Outcome::Passed) => "succeeded",
         Some(Outcome::Stopping) => "conditionally succeeded",
         Some(Outcome::Failed) => "failed",
     };
-    let (count, total) = counter.share();
+    let (count, total) = counter.progress();
     let state = match counter.is_up() {
         true if drained => "DRAIN",
         true => "UP",
@@ -566,7 +566,7 @@ mod tests {
         );
         let (web, near) = (&generation.proxies[0], &generation.proxies[1]);
         let before = lock(&web.servers[0].health).view();
-        report_event(&generation, web, &web.servers[0], Event::Order(Order::Maintain), None);
+        report_event(&generation, web, &web.servers[0], Event::Command(AdminCommand::Maintain), None);
         assert!(lock(&near.servers[0].health).is_maintained());
         report_event(&generation, near, &near.servers[0], Event::Tracked(before), None);
         assert!(lock(&near.servers[0].health).is_maintained());

@@ -68,8 +68,8 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
 fn choose(pool: &mut Servers, criteria: &SelectionCriteria) -> Option<Arc<ServerState>> {
     match pool.assign(criteria, time()) {
         Assignment::Server(index) => {
-            pool.give_back(index, time());
-            pool.who(index).cloned()
+            pool.release(index, time());
+            pool.handle(index).cloned()
         }
         Assignment::Wait(ticket) => {
             pool.withdraw(ticket);

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, Weak};
 use control::Timestamp;
 use control::overrides::{Action, Effect, Override, ServerState as Listed, Target};
 use proxy_io::lock::lock;
-use proxy_select::health::{Event, Hold};
+use proxy_select::health::{Event, OverrideState};
 use proxy_select::select::Usable;
 use sample::termination::Cause;
 
@@ -234,9 +234,9 @@ impl Records {
     }
 
     /// After its deadline a drained server takes no returning clients either.
-    fn hold(&self, effect: &Effect) -> Option<Hold> {
+    fn hold(&self, effect: &Effect) -> Option<OverrideState> {
         let is_draining = matches!(effect.state.as_ref()?.action, Action::Drain { .. });
-        Some(if is_draining && !self.is_overdue(effect) { Hold::Drain } else { Hold::Maintain })
+        Some(if is_draining && !self.is_overdue(effect) { OverrideState::Drain } else { OverrideState::Maintain })
     }
 
     /// Brings a server in line with its records, and reports what changes.
@@ -255,10 +255,10 @@ impl Records {
             generation.process.availability_changed();
         }
         let hold = self.hold(&effect);
-        if lock(&server.health).hold() != hold {
+        if lock(&server.health).override_state() != hold {
             let reason = sys::terminal::one_line(&describe(&effect.state));
             health::report_event(generation, proxy, server, Event::Override(hold), Some(&reason));
-            if hold == Some(Hold::Maintain) {
+            if hold == Some(OverrideState::Maintain) {
                 server.idle.clear();
             }
         }

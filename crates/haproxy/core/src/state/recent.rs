@@ -16,7 +16,7 @@ use control::recent::{
     Cause, Group, Kind, MAX_EXAMPLES, MAX_PATHS, PathCount, Query, RETENTION, Recorded, SLOW_MS,
     Summary, Tally,
 };
-use control::requests::{Passed, Spent};
+use control::requests::{CompletedRequest, PhaseDurations};
 use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
@@ -76,7 +76,7 @@ struct Entry {
     cause: Cause,
     tally: Tally,
     paths: Vec<PathEntry>,
-    examples: Vec<Passed>,
+    examples: Vec<CompletedRequest>,
 }
 
 #[derive(Clone, Debug)]
@@ -99,14 +99,14 @@ impl RecentRequests {
 
     /// Records a finished request, if it has failed or was slow.
     #[inline]
-    pub(crate) fn observe(&self, record: &Record, spent: Spent) {
+    pub(crate) fn observe(&self, record: &Record, spent: PhaseDurations) {
         if let Some(kind) = classify(record, spent) {
             self.record(current_number() as usize, kind, record, spent, now());
         }
     }
 
     #[cold]
-    fn record(&self, thread: usize, kind: Kind, record: &Record, spent: Spent, now: Timestamp) {
+    fn record(&self, thread: usize, kind: Kind, record: &Record, spent: PhaseDurations, now: Timestamp) {
         let number = now.secs() / 60;
         let mut shard = lock(&self.shards[thread % SHARDS].0);
         if let Some(past) = shard.take_if(|it| it.number != number) {
@@ -191,7 +191,7 @@ impl Archive {
 }
 
 impl Minute {
-    fn record(&mut self, kind: Kind, record: &Record, spent: Spent, now: Timestamp) {
+    fn record(&mut self, kind: Kind, record: &Record, spent: PhaseDurations, now: Timestamp) {
         let tally = Tally { count: 1, first: now, last: now, longest_wait_ms: wait(spent) };
         let status = Some(record.status).filter(|it| *it != 0);
         let server_status = (kind == Kind::ServerError).then_some(record.server_status);
@@ -225,7 +225,7 @@ impl Minute {
             entry.count_path(path, tally);
         }
         if entry.examples.len() < MAX_EXAMPLES {
-            entry.examples.push(Passed {
+            entry.examples.push(CompletedRequest {
                 method: request.map(|(method, _)| printable(method, MAX_METHOD_LENGTH)),
                 path: request.map(|(_, path)| printable(path, MAX_PATH_LENGTH)),
                 ..entry_without_target(record, spent)
@@ -381,7 +381,7 @@ impl<'q> Filter<'q> {
 
 /// Why a request is recorded, if it is.
 #[inline]
-fn classify(record: &Record, spent: Spent) -> Option<Kind> {
+fn classify(record: &Record, spent: PhaseDurations) -> Option<Kind> {
     // Services such as `<STATS>` are part of the proxy.
     let is_server = || record.server.as_ref().is_some_and(|name| !name.starts_with('<'));
     let is_tunnel = || {
@@ -399,7 +399,7 @@ fn classify(record: &Record, spent: Spent) -> Option<Kind> {
 
 /// The time from the request headers to the response headers, in milliseconds.
 #[inline]
-fn wait(spent: Spent) -> u64 {
+fn wait(spent: PhaseDurations) -> u64 {
     spent.queue + spent.connect + spent.server
 }
 

@@ -129,14 +129,14 @@ impl Slot {
                 }
                 Assignment::Unavailable(Unavailable::NoServer) => return Err(NoSlot::NoServer),
                 Assignment::Unavailable(Unavailable::QueueFull(index)) => {
-                    return Err(NoSlot::Full(pool.who(index).cloned()));
+                    return Err(NoSlot::Full(pool.handle(index).cloned()));
                 }
                 Assignment::Wait(ticket) => {
                     let (sender, receiver) = oneshot::channel();
                     let waiter = Waiter { sender, handle: handle.cloned() };
                     lock(&back.waiters).insert(ticket, waiter);
                     let index = pool.waits_for(ticket);
-                    let server = index.and_then(|index| pool.who(index)).cloned();
+                    let server = index.and_then(|index| pool.handle(index)).cloned();
                     let (counters, now) = match (&server, index) {
                         (Some(server), Some(index)) => (&server.counters, pool.queued_at(index)),
                         _ => (&back.back, pool.queued()),
@@ -238,7 +238,7 @@ impl Drop for Slot {
 /// Updates a pool with the progress of its servers' slow starts.
 pub(crate) fn update_slow_starts(pool: &mut Servers) {
     let mut index = 0;
-    while let Some(server) = pool.who(index) {
+    while let Some(server) = pool.handle(index) {
         let throttle = lock(&server.health).throttle(time());
         pool.set_throttle(index, throttle);
         index += 1;
@@ -291,7 +291,7 @@ impl ProxyState {
     fn release(&self, (index, server): &IndexedServer) -> NextWaiter {
         let mut pool = lock(&self.pool);
         let next = match pool.find(*index, |it| it.is(server)) {
-            Some(index) => pool.give_back(index, time()),
+            Some(index) => pool.release(index, time()),
             // The server is gone, and its slots with it.
             None => pool.next(time()),
         };
@@ -313,7 +313,7 @@ impl ProxyState {
         index: usize,
         handle: Option<&Arc<SessionHandle>>,
     ) -> Option<IndexedServer> {
-        let server = pool.who(index)?;
+        let server = pool.handle(index)?;
         if let Some(handle) = handle {
             handle.set_target(self, Some(server));
         }

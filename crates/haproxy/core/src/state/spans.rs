@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use control::requests::Spent;
+use control::requests::PhaseDurations;
 use http::Version;
 use proxy_io::lock::lock;
 use sample::termination::Termination;
@@ -26,7 +26,7 @@ pub struct Span {
     /// From the first byte of the request to its end.
     pub duration: Duration,
     /// The time of each phase.
-    pub spent: Spent,
+    pub spent: PhaseDurations,
     /// The client, as the PROXY protocol and rules have set it.
     pub client: Option<SocketAddr>,
     pub frontend: Arc<str>,

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use control::Timestamp;
-use control::requests::{Batch, Choice, Passed, Spent};
+use control::requests::{Batch, RequestFilter, CompletedRequest, PhaseDurations};
 use sample::inputs::Inputs;
 use sample::pattern::Net;
 use sample::record::Record;
@@ -38,7 +38,7 @@ pub struct Tails {
 #[derive(Debug)]
 struct Tail {
     filter: Filter,
-    queue: Sender<Passed>,
+    queue: Sender<CompletedRequest>,
     missed: AtomicU64,
 }
 
@@ -47,7 +47,7 @@ struct Tail {
 pub struct Reader<'t> {
     tails: &'t Tails,
     tail: Arc<Tail>,
-    queue: Receiver<Passed>,
+    queue: Receiver<CompletedRequest>,
 }
 
 impl Tails {
@@ -55,7 +55,7 @@ impl Tails {
     ///
     /// # Errors
     /// One sentence that says which filter is invalid, or that there are too many subscribers.
-    pub fn subscribe(&self, choice: Choice, generation: &Generation) -> Result<Reader<'_>, String> {
+    pub fn subscribe(&self, choice: RequestFilter, generation: &Generation) -> Result<Reader<'_>, String> {
         let filter = Filter::new(choice, generation)?;
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= MAX_TAILS {
@@ -69,7 +69,7 @@ impl Tails {
     }
 
     /// Offers a finished request to all subscribers.
-    pub(crate) fn publish<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: Spent) {
+    pub(crate) fn publish<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: PhaseDurations) {
         if self.count.load(Relaxed) == 0 {
             return;
         }
@@ -117,8 +117,8 @@ struct Filter {
 }
 
 impl Filter {
-    fn new(choice: Choice, generation: &Generation) -> Result<Self, String> {
-        let Choice { frontend, backend, server, path, values, .. } = choice;
+    fn new(choice: RequestFilter, generation: &Generation) -> Result<Self, String> {
+        let RequestFilter { frontend, backend, server, path, values, .. } = choice;
         check_names([&frontend, &backend, &server], generation)?;
         let condition = choice.condition.map(|text| condition(&text, generation)).transpose()?;
         Ok(Self {
@@ -208,7 +208,7 @@ pub(super) fn method_and_target(record: &Record) -> Option<(&[u8], &[u8])> {
 }
 
 /// Splits the time of a finished request by phase.
-pub(crate) fn time_spent(record: &Record) -> Spent {
+pub(crate) fn time_spent(record: &Record) -> PhaseDurations {
     let (total, client, server) = match record.http {
         true => (record.active, record.request, record.response),
         false => (record.total, record.handshake, 0),
@@ -225,12 +225,12 @@ pub(crate) fn time_spent(record: &Record) -> Spent {
         Phase::Data | Phase::None => 4,
     }] += total - times.iter().sum::<u64>();
     let [client, queue, connect, server, transfer] = times;
-    Spent { client, queue, connect, server, transfer, total }
+    PhaseDurations { client, queue, connect, server, transfer, total }
 }
 
-fn tail_entry(record: &Record, spent: Spent, values: bool) -> Passed {
+fn tail_entry(record: &Record, spent: PhaseDurations, values: bool) -> CompletedRequest {
     let request_parts = method_and_target(record);
-    Passed {
+    CompletedRequest {
         method: request_parts.map(|(method, _)| sanitize(method, true)),
         path: request_parts.map(|(_, target)| sanitize(target, values)),
         ..entry_without_target(record, spent)
@@ -238,12 +238,12 @@ fn tail_entry(record: &Record, spent: Spent, values: bool) -> Passed {
 }
 
 /// A finished request, without its method and path.
-pub(super) fn entry_without_target(record: &Record, spent: Spent) -> Passed {
+pub(super) fn entry_without_target(record: &Record, spent: PhaseDurations) -> CompletedRequest {
     let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = if record.http { record.requested } else { record.accepted };
     let letters = record.termination.letters_with(record.cookie_states);
     let state_length = if record.http { 4 } else { 2 };
-    Passed {
+    CompletedRequest {
         time: Timestamp::from_micros(since(started).as_micros() as u64),
         client: record.client,
         method: None,
@@ -384,7 +384,7 @@ mod tests {
         let tails = &generation.process.tails;
         let txn = ended(&generation, "GET /api/x?id=5 HTTP/1.1", 504);
         tails.publish(|| txn.plain_inputs(), time_spent(&txn.record));
-        let matching = Choice {
+        let matching = RequestFilter {
             frontend: Some("www".into()),
             backend: Some("api".into()),
             status: Some("5xx".into()),
@@ -392,16 +392,16 @@ mod tests {
             path: Some("/api".into()),
             client: Some("198.51.100.0/24".into()),
             condition: Some("METH_POST || METH_GET !{ path /b }".into()),
-            ..Choice::default()
+            ..RequestFilter::default()
         };
         let mut reader = tails.subscribe(matching.clone(), &generation).unwrap();
         for other in [
-            Choice { status: Some("200-499".into()), ..matching.clone() },
-            Choice { slower_than_ms: Some(5003), ..matching.clone() },
-            Choice { path: Some("/b".into()), ..matching.clone() },
-            Choice { client: Some("192.0.2.0/24".into()), ..matching.clone() },
-            Choice { server: Some("a".into()), ..matching.clone() },
-            Choice { condition: Some("METH_POST".into()), ..matching.clone() },
+            RequestFilter { status: Some("200-499".into()), ..matching.clone() },
+            RequestFilter { slower_than_ms: Some(5003), ..matching.clone() },
+            RequestFilter { path: Some("/b".into()), ..matching.clone() },
+            RequestFilter { client: Some("192.0.2.0/24".into()), ..matching.clone() },
+            RequestFilter { server: Some("a".into()), ..matching.clone() },
+            RequestFilter { condition: Some("METH_POST".into()), ..matching.clone() },
         ] {
             let filter = Filter::new(other.clone(), &generation).unwrap();
             assert!(!filter.matches(&txn.plain_inputs(), 5003), "{other:?}");
@@ -411,7 +411,7 @@ mod tests {
         }
         let first = reader.next().await;
         assert_eq!((first.requests.len(), first.missed), (BATCH, 3));
-        let spent = Spent { client: 1, connect: 2, server: 5000, total: 5003, ..Spent::default() };
+        let spent = PhaseDurations { client: 1, connect: 2, server: 5000, total: 5003, ..PhaseDurations::default() };
         assert_eq!(first.requests[0].spent, spent);
         assert_eq!(first.requests[0].path.as_deref(), Some("/api/x?id=…"));
         drop(reader);
@@ -421,9 +421,9 @@ mod tests {
     #[test]
     fn an_invalid_filter_is_explained() {
         let generation = generation();
-        let refused = |choice: Choice| Filter::new(choice, &generation).unwrap_err();
+        let refused = |choice: RequestFilter| Filter::new(choice, &generation).unwrap_err();
         for text in ["5x", "99", "xx", "400-", "x-y"] {
-            let output = refused(Choice { status: Some(text.into()), ..Choice::default() });
+            let output = refused(RequestFilter { status: Some(text.into()), ..RequestFilter::default() });
             assert!(output.contains("5xx"), "{output}");
         }
         for (text, reason) in [
@@ -433,10 +433,10 @@ mod tests {
             ("{ src,table_clr_gpc0(t) gt 0 }", "has side effects"),
             ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
         ] {
-            let output = refused(Choice { condition: Some(text.into()), ..Choice::default() });
+            let output = refused(RequestFilter { condition: Some(text.into()), ..RequestFilter::default() });
             assert!(output.contains(reason), "{output}");
         }
-        let output = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
+        let output = refused(RequestFilter { backend: Some("apy".into()), ..RequestFilter::default() });
         assert_eq!(output, "there is no backend apy");
     }
 

@@ -17,7 +17,7 @@ use sample::inputs::{
     self, Call, Capacity, ProcessStatus, ProxyStatus, ServerStatus, SocketId, TcpState,
     TransportInfo,
 };
-use sample::variables::{Conditions, Name, Room, Variables};
+use sample::variables::{Conditions, Name, SizeLimits, Variables};
 use sample::{JweAlgorithms, JwtCertificate, Needs, NoJwtCertificate, Value};
 
 use super::{Generation, ProxyState};
@@ -202,7 +202,7 @@ impl inputs::ProcessView for Generation {
         if is_truncated { room } else { received }
     }
 
-    fn room(&self) -> Room {
+    fn size_limits(&self) -> SizeLimits {
         self.config.global.tune.variables
     }
 
@@ -247,7 +247,7 @@ impl inputs::ProcessView for Generation {
             round_trip: (state.tcpi_rtt, state.tcpi_rttvar),
             unacknowledged: state.tcpi_unacked,
             selective: state.tcpi_sacked,
-            sent_again: state.tcpi_retrans,
+            retransmitted: state.tcpi_retrans,
             forward: state.tcpi_fackets,
             lost: state.tcpi_lost,
             reordering: state.tcpi_reordering,
@@ -326,5 +326,5 @@ const OVERHEAD: (usize, usize) = (72, 8);
 
 /// The bytes that a head takes of HAProxy's buffer.
 pub(crate) fn buffer_usage(head: &http::Head) -> usize {
-    OVERHEAD.0 + OVERHEAD.1 * head.fields().len() + head.size()
+    OVERHEAD.0 + OVERHEAD.1 * head.headers().len() + head.size()
 }

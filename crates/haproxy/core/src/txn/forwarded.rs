@@ -1,7 +1,7 @@
 //! `option forwarded`: describes the client to the server in the `Forwarded` header (RFC 7239).
 
 use haproxy_cfg::model::proxy::{Forwarded, ForwardedValue};
-use http::forwarded::{Name, Port, is_hidden, is_valid};
+use http::forwarded::{Name, Port, is_obfuscated, is_valid};
 use sample::Value;
 
 use super::Transaction;
@@ -53,10 +53,10 @@ pub(crate) fn add_header(option: &Forwarded, txn: &mut Transaction) {
     let element = parts.join(";");
     let request = &mut txn.request;
     request.claim(b"forwarded");
-    let last = request.fields().rposition(|(name, _)| name == b"forwarded");
+    let last = request.headers().rposition(|(name, _)| name == b"forwarded");
     match last {
         Some(last) if request.all(b"forwarded").all(is_valid) => {
-            let before = request.fields().nth(last).map_or(&b""[..], |(_, value)| value);
+            let before = request.headers().nth(last).map_or(&b""[..], |(_, value)| value);
             let value = [before, b",", element.as_bytes()].concat();
             request.replace(last, &value);
         }
@@ -70,7 +70,7 @@ fn identifier(text: Option<Vec<u8>>, is_valid: impl Fn(&[u8]) -> bool) -> Option
     let word = String::from_utf8(text).ok()?;
     match word.as_bytes() {
         text if is_valid(text) => Some(word),
-        text if is_hidden(text) => Some(format!("_{word}")),
+        text if is_obfuscated(text) => Some(format!("_{word}")),
         _ => None,
     }
 }

@@ -29,7 +29,7 @@ fn clean_connection(head: &mut Head) {
         return;
     }
     for index in 0..head.len() {
-        let Some((name, value)) = head.fields().nth(index) else { break };
+        let Some((name, value)) = head.headers().nth(index) else { break };
         if name == b"connection" && (list::has(value, b"close") || list::has(value, b"keep-alive"))
         {
             let rest = list::without(value, &[b"close", b"keep-alive"]);
@@ -220,7 +220,7 @@ mod tests {
             let mut head = Head::request(b"POST", b"/", Version::Http11);
             fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
             set_framing(&mut head, framing);
-            let fields = head.fields().map(|(name, value)| [name, b":", value].concat());
+            let fields = head.headers().map(|(name, value)| [name, b":", value].concat());
             String::from_utf8(fields.collect::<Vec<_>>().join(&b' ')).unwrap()
         };
         let (length, chunked) = (("content-length", "3"), ("transfer-encoding", "chunked"));

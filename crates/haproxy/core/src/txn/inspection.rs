@@ -12,7 +12,7 @@ impl Transaction {
     /// The limits on a head's size and number of headers.
     pub(crate) fn head_limits(&self) -> Limits {
         let tune = &self.generation.config.global.tune;
-        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.max_headers }
+        Limits { head: tune.buffer.saturating_sub(tune.rewrite), headers: tune.max_headers }
     }
 
     /// Whether the connection stays open although this message has both `Transfer-Encoding` and `Content-Length`.

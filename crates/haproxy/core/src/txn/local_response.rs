@@ -109,7 +109,7 @@ fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
 
 /// Parses a complete response that was read from a file.
 fn from_errorfile(head: &mut Head, status: u16, raw: &[u8]) -> Body {
-    let limits = h1::Limits { head: raw.len(), fields: 1000 };
+    let limits = h1::Limits { head: raw.len(), headers: 1000 };
     let Ok(Some(parsed)) = h1::parse_response(raw, head, b"GET", &limits, true) else {
         return page(head, status);
     };

@@ -121,7 +121,7 @@ fn properties_of(txn: &Transaction) -> Vec<Property> {
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let mut all = Vec::new();
     let fields = |head: &Head, of: &str| -> Vec<Property> {
-        head.fields().map(|(name, value)| (format!("{of} {}", text(name)), text(value))).collect()
+        head.headers().map(|(name, value)| (format!("{of} {}", text(name)), text(value))).collect()
     };
     let request = &txn.request;
     if txn.record.http && !request.method().is_empty() {

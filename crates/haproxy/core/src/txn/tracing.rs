@@ -50,7 +50,7 @@ impl Transaction {
             return;
         }
         let has_headers =
-            self.request.fields().any(|(name, _)| name == TRACEPARENT || name == TRACESTATE);
+            self.request.headers().any(|(name, _)| name == TRACEPARENT || name == TRACESTATE);
         let parent = has_headers.then(|| parent_of(&self.request)).flatten();
         let is_sampled = match (parent, &sampling.follow_parent) {
             (Some(parent), Some(when)) if conditions::applies(when, self, Received::default()) => {

@@ -29,7 +29,7 @@ use proxy_transport::transport::Transport;
 use proxy_transport::{socks, tls};
 use sample::inputs::{Connection, Tls};
 use socket2::{Domain, SockRef, Type};
-use sys::accept::Choice;
+use sys::accept::TcpOption;
 use tokio::sync::Semaphore;
 
 use super::multiplexed::{self, ClosePolicy, Requester, ReuseState};
@@ -211,7 +211,7 @@ async fn establish(
                     }
                     // Failed or cancelled handshakes must not exhaust the ports to this server.
                     if let Some(options) = socket.options() {
-                        sys::closing::by_reset(&*options);
+                        sys::closing::set_abortive(&*options);
                     }
                     let result =
                         Transport::connect_tls(tls, spec.name.as_deref(), socket, &mut attempt)
@@ -240,7 +240,7 @@ async fn establish(
                     }
                     let (stream, session) = result?;
                     if let Some(options) = stream.options() {
-                        sys::closing::in_order(&*options);
+                        sys::closing::set_graceful(&*options);
                     }
                     (stream, source, Some(session))
                 }
@@ -453,7 +453,7 @@ fn tcp_socket(
         spec.tls.is_some() || back.config.mode == Mode::Http && retry.empty && retry.timeout;
     if server.is_some_and(|server| server.config.fast_open) && may_defer {
         // The kernel may not allow it.
-        let _ = sys::accept::set(&socket, Choice::FastConnect);
+        let _ = sys::accept::set(&socket, TcpOption::FastConnect);
     }
     Ok(socket)
 }

@@ -186,7 +186,7 @@ fn without_prefix(value: &[u8]) -> &[u8] {
 fn rewrite_headers(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
     let mut next = 0;
     loop {
-        let found = head.fields().enumerate().skip(next).find(|(_, (header, _))| *header == name);
+        let found = head.headers().enumerate().skip(next).find(|(_, (header, _))| *header == name);
         let Some((index, (_, line))) = found else { return };
         if let Some(line) = new(line) {
             head.replace(index, &line);
@@ -213,7 +213,7 @@ pub(crate) fn write(
     };
     let is_persistent = affinity.server.is_some();
     let mut state = ResponseCookie::Absent;
-    if response.fields().any(ours) {
+    if response.headers().any(ours) {
         state = ResponseCookie::Provided;
         match (cookie.mode, id) {
             _ if cookie.preserve => return state,

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use haproxy_cfg::model::fcgi::Application;
 use haproxy_cfg::model::global::Tune;
 use http::Head;
-use http::fcgi::{CgiContext, Login, Refused, Script, Settings};
+use http::fcgi::{CgiContext, Login, PathError, Script, Settings};
 use http::h1::{Framing, Limits};
 use proxy_io::clock;
 use proxy_transport::framing;
@@ -73,24 +73,24 @@ impl Stderr for StderrLogger {
 /// The FastCGI connection settings for an application.
 pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
     Settings {
-        keep: application.keep_conn,
-        ask: application.get_values,
+        keep_conn: application.keep_conn,
+        get_values: application.get_values,
         multiplexes: application.multiplexes,
-        requests: application.max_requests,
+        max_requests: application.max_requests,
         head: limits(tune),
     }
 }
 
 /// The size limits of a response head.
 pub fn limits(tune: &Tune) -> Limits {
-    Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.max_headers }
+    Limits { head: tune.buffer.saturating_sub(tune.rewrite), headers: tune.max_headers }
 }
 
 /// Finds the script in a path, by the groups of `path-info`.
 fn split(groups: &[Option<Range<usize>>]) -> Option<Script> {
     let name = groups.get(1)?.clone()?;
     let rest = groups.get(2).cloned().flatten().filter(|rest| !rest.is_empty());
-    Some(Script { name, rest })
+    Some(Script { name, path_info: rest })
 }
 
 /// The user of a request, from its `Authorization` header.
@@ -111,7 +111,7 @@ pub(crate) fn parameters(
     txn: &Transaction,
     application: &Application,
     length: u64,
-) -> Result<Vec<u8>, Refused> {
+) -> Result<Vec<u8>, PathError> {
     let holds =
         |condition: &Option<_>| conditions::holds(condition.as_ref(), txn, Received::default());
     let passes = |name: &str| {
@@ -140,7 +140,7 @@ pub(crate) fn parameters(
         software: &application.software,
         hidden: &hidden,
         length,
-        own,
+        overrides: own,
     };
     write(&context, application, &txn.request)
 }
@@ -149,19 +149,19 @@ fn write(
     context: &CgiContext<'_>,
     application: &Application,
     request: &Head,
-) -> Result<Vec<u8>, Refused> {
+) -> Result<Vec<u8>, PathError> {
     // A path with an encoded newline would match as if it ended there.
     let has_encoded_newline = application.path_info.is_some()
         && request.path().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%0a"));
     if has_encoded_newline {
-        return Err(Refused::Path);
+        return Err(PathError::Path);
     }
     let gave_up = Cell::new(false);
     let written = context.write(request, |path| {
         let groups = application.path_info.as_ref()?.groups(path);
         split(&groups.inspect_err(|_| gave_up.set(true)).ok()??)
     });
-    if gave_up.get() { Err(Refused::Path) } else { written }
+    if gave_up.get() { Err(PathError::Path) } else { written }
 }
 
 /// The parameters of a health check, which no rule sees.

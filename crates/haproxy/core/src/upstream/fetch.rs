@@ -60,7 +60,7 @@ pub async fn read_response(
     let mut head = Head::default();
     let framing = loop {
         // The head is limited only by the buffer, which follows `tune.bufsize`.
-        let limits = Limits { head: usize::MAX, fields: usize::MAX };
+        let limits = Limits { head: usize::MAX, headers: usize::MAX };
         let parsed = h1::parse_response(side.input.bytes(), &mut head, method, &limits, true);
         if let Some(parsed) = parsed.map_err(broken)? {
             side.input.consume(parsed.length);

@@ -113,7 +113,7 @@ fn asks_for_connection_auth(response: &Head) -> bool {
 
 /// Whether the request may authenticate its connection. With Kerberos one request is enough, even without a challenge.
 pub(crate) fn has_connection_auth(request: &Head) -> bool {
-    request.fields().any(|(name, value)| {
+    request.headers().any(|(name, value)| {
         matches!(name, b"authorization" | b"proxy-authorization")
             && is_connection_auth_scheme(value)
     })

@@ -83,7 +83,7 @@ impl Dispatch<'_> {
             hash: key.and_then(|key| key.hash(&self.txn.plain_inputs(), &self.back.config.hash)),
             server: affinity.server.map(|(server, _)| server),
             force: affinity.is_forced(self.back),
-            stays: affinity.server.is_some() && self.back.config.redispatch == 0,
+            is_strict: affinity.server.is_some() && self.back.config.redispatch == 0,
             avoid: None,
             class: priority.0,
             offset: priority.1,
@@ -198,7 +198,7 @@ impl Dispatch<'_> {
         }
         let avoid = lock(&self.back.pool).find(index, |it| it.is(&server));
         *criteria =
-            SelectionCriteria { server: None, force: false, stays: false, avoid, ..*criteria };
+            SelectionCriteria { server: None, force: false, is_strict: false, avoid, ..*criteria };
         Some(server)
     }
 

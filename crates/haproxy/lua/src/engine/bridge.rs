@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mlua::{LightUserData, Lua, MultiValue, Table, Value};
 use scoped_tls_hkt::scoped_thread_local;
 
-use super::{Dropped, Kept};
+use super::{Dropped, StoredValue};
 use crate::datum::engine::{Copier, TOO_LARGE};
 use crate::{Datum, Host, helper};
 
@@ -18,7 +18,7 @@ pub(super) const WAIT: LightUserData = LightUserData(std::ptr::dangling_mut());
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     /// The request's `set_priv` value. It may belong to another interpreter.
-    pub(super) private: Option<Kept>,
+    pub(super) private: Option<StoredValue>,
     /// What `core.done` or `txn:done` would have yielded, had it been able to.
     pub(super) ending: Option<MultiValue>,
     /// The script has called `coroutine.running`, so it may hold a reference to its coroutine.
@@ -74,7 +74,7 @@ pub(super) fn install(lua: &Lua, inner: &Table, dropped: &Dropped) -> mlua::Resu
             Some(kept) if kept.belongs_to(&ours) => kept.value = value,
             // `nil` does not remove the value of another interpreter.
             _ if value.is_nil() => {}
-            private => *private = Some(Kept { value, dropped: Arc::clone(&ours) }),
+            private => *private = Some(StoredValue { value, dropped: Arc::clone(&ours) }),
         });
         Ok(())
     };

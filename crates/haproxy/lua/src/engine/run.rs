@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use mlua::{MultiValue, Thread, ThreadStatus, Value};
 
 use super::bridge::{Frame, WAIT};
-use super::{Kept, State, Turn, kind_name};
+use super::{StoredValue, State, Turn, kind_name};
 use crate::datum::engine::{Copier, TOO_LARGE};
 use crate::{Datum, Host, Kind, Step};
 
@@ -26,7 +26,7 @@ pub(super) struct Call {
     /// The registered function, until it has started.
     entry: Option<(Kind, Arc<str>)>,
     /// The coroutine, between two steps.
-    suspended: Option<Kept>,
+    suspended: Option<StoredValue>,
     /// The limit on its total execution time.
     limit: Option<Duration>,
     left: Option<Duration>,
@@ -59,20 +59,20 @@ impl Run {
     }
 
     /// Disables forced yields, for a caller that would not resume the script.
-    pub fn hurry(&mut self) {
+    pub fn disable_yield(&mut self) {
         self.call.may_wait = false;
     }
 
     /// Resets the execution time budget.
-    pub fn renew(&mut self) {
+    pub fn reset_time_limit(&mut self) {
         self.call.left = self.call.limit;
     }
 
     /// Runs until the function returns, waits or is forced to yield. `private`: the request's `set_priv` value.
-    pub fn go(
+    pub fn step(
         &mut self,
         host: &mut dyn Host,
-        private: &mut Option<Kept>,
+        private: &mut Option<StoredValue>,
         values: Vec<Datum>,
     ) -> Step {
         self.call.step(&Turn::new(&self.state), host, private, values)
@@ -98,7 +98,7 @@ impl Call {
         &mut self,
         turn: &Turn<'_>,
         host: &mut dyn Host,
-        private: &mut Option<Kept>,
+        private: &mut Option<StoredValue>,
         values: Vec<Datum>,
     ) -> Step {
         let state = turn.state;
@@ -142,7 +142,7 @@ impl Call {
         let (state, started) = (turn.state, Instant::now());
         state.watchdog.begin(self.left.map(|left| started + left), self.may_wait, self.nested);
         let values = Datum::arguments(values);
-        let (results, thread) = match (self.entry.take(), self.suspended.take().map(Kept::take)) {
+        let (results, thread) = match (self.entry.take(), self.suspended.take().map(StoredValue::take)) {
             (Some((kind, name)), _) => {
                 let idle = turn.idle_coroutines().pop();
                 let thread = match idle {

@@ -10,7 +10,7 @@ use std::sync::MutexGuard;
 use mlua::Thread;
 
 use super::run::Call;
-use super::{Kept, Run, State, lock};
+use super::{StoredValue, Run, State, lock};
 use crate::{Datum, Host, Step};
 
 /// A script's lock on its interpreter, acquired on first use.
@@ -50,11 +50,11 @@ pub struct Driven<'s> {
 }
 
 impl Driven<'_> {
-    /// As [`Run::go`].
-    pub fn go(
+    /// As [`Run::step`].
+    pub fn step(
         &mut self,
         host: &mut dyn Host,
-        private: &mut Option<Kept>,
+        private: &mut Option<StoredValue>,
         values: Vec<Datum>,
     ) -> Step {
         self.call.step(&self.turn, host, private, values)

@@ -61,7 +61,7 @@ fn request_sockets(path: &Path) -> io::Result<Listeners> {
         ));
     }
     let (mut sockets, mut metadata) = (Vec::new(), Vec::new());
-    let mut buffer = vec![0; sys::channel::MOST_DESCRIPTORS * MAX_METADATA_BYTES];
+    let mut buffer = vec![0; sys::channel::KERNEL_MAX_DESCRIPTORS * MAX_METADATA_BYTES];
     while sockets.len() < number {
         let (length, batch) = sys::channel::read_descriptors(&stream, &mut buffer)?;
         if length == 0 {

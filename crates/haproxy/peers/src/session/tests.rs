@@ -95,7 +95,7 @@ fn oldest_resynced_entry_is_evicted_first() {
         local.touch(&key(number), at(now));
     }
     let (mut one, mut other) = (session(&local), session(&remote));
-    other.ask();
+    other.request_resync();
     exchange(&mut one, &mut other, at(3000), 1000);
     remote.touch(&key(3), at(3000));
     assert_eq!([1, 2].map(|number| remote.contains(&key(number), at(3000))), [true, false]);
@@ -106,11 +106,11 @@ fn resync_does_not_confirm_a_table_that_the_peer_adds_later() {
     let (local, remote) = (default_table(), default_table());
     local.touch(&key(1), at(0));
     let (mut one, mut other) = (session(&local), Session::new(Arc::new([]), &[], true, at(0)));
-    other.ask();
+    other.request_resync();
     let mut request = Vec::new();
     other.poll_output(false, at(0), &mut request);
     one.handle(&request, at(0)).unwrap();
-    assert!(exchange(&mut one, &mut other, at(0), 1000).contains(&Event::Learned));
+    assert!(exchange(&mut one, &mut other, at(0), 1000).contains(&Event::ResyncConfirmed));
     let mut again = Session::new(shared(&local), one.positions(), true, at(0));
     exchange(&mut again, &mut session(&remote), at(0), 1000);
     assert!(remote.contains(&key(1), at(0)));
@@ -176,7 +176,7 @@ fn new_session_resumes_at_the_last_acknowledged_update() {
     one.poll_output(true, at(0), &mut out);
     other.handle(&out, at(0)).unwrap();
     assert!(remote.contains(&key(2), at(0)));
-    assert_eq!(other.positions()[0].theirs.1, 2);
+    assert_eq!(other.positions()[0].remote.1, 2);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn updates_resent_by_a_replacement_session_overwrite_no_count() {
     let digests = other.digests().to_vec();
     let mut one = Session::new(shared(&local), one.positions(), true, at(0));
     let mut other = Session::new(shared(&remote), &positions, true, at(0));
-    other.recall(&digests);
+    other.restore_digests(&digests);
     out.clear();
     one.poll_output(true, at(0), &mut out);
     assert_eq!(count(&remote), Some(2));
@@ -217,7 +217,7 @@ fn new_value_under_an_old_number_reveals_a_restarted_peer() {
     exchange(&mut session(&old), &mut other, at(0), 100);
     let digests = other.digests().to_vec();
     let mut other = Session::new(shared(&remote), &[other.positions()[0].renewed()], true, at(0));
-    other.recall(&digests);
+    other.restore_digests(&digests);
     for number in [1, 4] {
         new.set(&key(number), Data::Gpc0, 0, 7, at(0));
     }
@@ -236,9 +236,9 @@ fn resync_request_transfers_all_entries() {
     let (mut one, mut other) = (session(&local), session(&third));
     exchange(&mut one, &mut other, at(0), 10_000);
     assert!(third.is_empty(at(0)));
-    other.ask();
+    other.request_resync();
     let events = exchange(&mut one, &mut other, at(0), 999);
-    assert_eq!(events, [Event::Asked, Event::Taught(true), Event::Learned]);
+    assert_eq!(events, [Event::ResyncRequested, Event::ResyncFinished(true), Event::ResyncConfirmed]);
     assert_eq!(third.len(at(0)), 2000);
     local.add(&key(3), Data::Gpc0, 0, 1, at(0));
     exchange(&mut one, &mut other, at(0), 999);
@@ -266,7 +266,7 @@ fn learning_node_overwrites_no_counts() {
     old.add(&key(1), Data::Gpc0, 0, 1000, at(0));
     new.add(&key(1), Data::Gpc0, 0, 1, at(0));
     let (mut one, mut other) = (session(&old), session(&new));
-    other.ask();
+    other.request_resync();
     let mut out = Vec::new();
     other.poll_output(false, at(0), &mut out);
     one.handle(&out, at(0)).unwrap();
@@ -286,7 +286,7 @@ fn process_waiting_for_its_predecessor_sends_no_changes() {
     new.add(&key(1), Data::Gpc0, 0, 1, at(0));
     let (mut one, mut other) = (session(&old), session(&new));
     one.teach();
-    other.hold_back(true);
+    other.pause_changes(true);
     let mut out = Vec::new();
     other.poll_output(false, at(0), &mut out);
     one.handle(&out, at(0)).unwrap();
@@ -346,7 +346,7 @@ fn silent_peer_times_out() {
     assert_eq!(session.poll_timeout(), at(3000));
     session.handle_timeout(at(3000), &mut out).unwrap();
     assert_eq!((&*out, session.poll_timeout()), (&[0, 4][..], at(5000)));
-    assert_eq!(session.handle_timeout(at(5000), &mut out), Err(Fault::Silent));
+    assert_eq!(session.handle_timeout(at(5000), &mut out), Err(Fault::Timeout));
 }
 
 /// Sends a ten-second resync of a table with this name. Returns in how many seconds the learner sent anything, and its
@@ -459,7 +459,7 @@ fn resync_after_catching_up_keeps_changes_made_in_isolation() {
         one.has_caught_up()
     }));
     other.handle(&out, at(0)).unwrap();
-    one.ask();
+    one.request_resync();
     exchange(&mut one, &mut other, at(0), 1000);
     let get = |number| isolated.get(&key(number), Data::Gpc0, 0, at(0));
     assert!((0..1000).all(|number| get(number) == Some(2)));

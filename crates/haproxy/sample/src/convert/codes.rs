@@ -37,7 +37,7 @@ pub(crate) fn to_base64(bytes: &[u8], engine: &GeneralPurpose) -> Vec<u8> {
 }
 
 /// Encodes standard base64, as in HTTP and e-mail.
-pub fn in_base64(bytes: &[u8]) -> Vec<u8> {
+pub fn encode_base64(bytes: &[u8]) -> Vec<u8> {
     to_base64(bytes, STANDARD)
 }
 

@@ -512,7 +512,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Word(WHEN_CONDITIONS), Kind::Acl]),
     Row::new(&["debug"], None, None, |value, args, inputs| {
         let sink = match args.name(1) {
-            "" => crate::inputs::USUAL_RING,
+            "" => crate::inputs::DEFAULT_RING,
             name => name,
         };
         inputs.process.debug(sink, &debug_line(args.text(0), &value));

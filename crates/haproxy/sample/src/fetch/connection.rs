@@ -103,7 +103,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
     system!("fc_unacked", it => it.unacknowledged),
     system!("fc_sacked", it => it.selective),
-    system!("fc_retrans", it => it.sent_again),
+    system!("fc_retrans", it => it.retransmitted),
     system!("fc_fackets", it => it.forward),
     system!("fc_lost", it => it.lost),
     system!("fc_reordering", it => it.reordering),

@@ -339,7 +339,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
     request(&["http_auth_bearer"], |inputs, args| {
         let name = args.text(0);
-        let name = if name.is_empty() { inputs.record.login_field() } else { name };
+        let name = if name.is_empty() { inputs.record.authorization_header() } else { name };
         let value = inputs.request.and_then(|head| head.get(name));
         let (kind, token) = match value.and_then(|it| split_scheme(it, inputs)) {
             Some(found) => found,
@@ -391,7 +391,7 @@ fn binary(body: &[u8]) -> Value<'_> {
 fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'static> {
     let received = body.len();
     // Later changes to the head do not affect the length that SPOE agents have seen.
-    let counted = match inputs.overrides.body_rooms[usize::from(inputs.response.is_some())] {
+    let counted = match inputs.overrides.body_limits[usize::from(inputs.response.is_some())] {
         Some(limit) => received.min(limit),
         None => head.map_or(received, |head| inputs.process.body_length(head, received)),
     };
@@ -428,7 +428,7 @@ fn int_or_zero(text: &[u8]) -> Value<'_> {
 fn header_lines<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
     // Without a name, all headers match.
     let name = args.text(0);
-    let fields = head.into_iter().flat_map(Head::fields);
+    let fields = head.into_iter().flat_map(Head::headers);
     let fields = fields.filter(move |(own, _)| name.is_empty() || own.eq_ignore_ascii_case(name));
     // Rules may have added spaces around a value.
     fields.map(|(_, value)| value.trim_ascii())
@@ -508,13 +508,13 @@ fn address(text: &[u8]) -> Option<Value<'_>> {
 
 fn names<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
     let delimiter = if args.text(0).is_empty() { b"," } else { args.text(0) };
-    let all: Vec<&[u8]> = head?.fields().map(|(name, _)| name).collect();
+    let all: Vec<&[u8]> = head?.headers().map(|(name, _)| name).collect();
     Some(owned(all.join(delimiter)))
 }
 
 fn fields<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
     let mut all = Vec::new();
-    for (name, value) in head?.fields() {
+    for (name, value) in head?.headers() {
         all.extend_from_slice(&[name, b": ", value, b"\r\n"].concat());
     }
     all.extend_from_slice(b"\r\n");
@@ -524,7 +524,7 @@ fn fields<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
 /// All headers as SPOE length-prefixed strings, terminated by an empty header.
 fn binary_headers<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
     let mut all = Vec::new();
-    for (name, value) in head?.fields().chain([(&b""[..], &b""[..])]) {
+    for (name, value) in head?.headers().chain([(&b""[..], &b""[..])]) {
         for text in [name, value] {
             codes::put_number(text.len() as u64, &mut all);
             all.extend_from_slice(text);
@@ -668,7 +668,7 @@ fn split_scheme<'a>(value: &'a [u8], inputs: &Inputs<'_>) -> Option<(&'a [u8], &
 
 /// The first value of a list: `Basic …, Bearer …` has credentials for the proxy and for the application.
 fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
-    split_scheme(values(inputs.request?.get(inputs.record.login_field())?).next()?, inputs)
+    split_scheme(values(inputs.request?.get(inputs.record.authorization_header())?).next()?, inputs)
 }
 
 /// The user name and password of `Basic` authentication.

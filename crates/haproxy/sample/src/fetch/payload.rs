@@ -265,7 +265,7 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
         return Value::Bool(true).into();
     }
     let mut head = http::Head::default();
-    let limits = http::h1::Limits { head: 64 * 1024, fields: 1000 };
+    let limits = http::h1::Limits { head: 64 * 1024, headers: 1000 };
     match http::h1::parse_request(inputs.payload.data, &mut head, &limits, false) {
         Ok(Some(_)) => Value::Bool(true).into(),
         Ok(None) => incomplete(inputs.payload),

@@ -263,7 +263,7 @@ fn dump_variable(name: &Name, value: &Value<'_>) -> Vec<u8> {
 
 /// Sets a variable, or unsets it with `None`.
 pub(crate) fn set_variable(inputs: &Inputs<'_>, name: &Name, value: Option<Value<'static>>) {
-    let room = inputs.process.room();
+    let room = inputs.process.size_limits();
     let change = |all: &mut Variables| match value {
         Some(value) if !all.has_room(name, &value, &room) => {}
         Some(value) => all.set(name, value),

@@ -227,7 +227,7 @@ static REST: [Row; 18] = [
     .needs(TLS),
     Row::new(&["ssl_c_verify"], Int, |inputs, _| verified(inputs, |it| it.last)).needs(TLS),
     Row::new(&["ssl_c_err"], Int, |inputs, _| verified(inputs, |it| it.own)).needs(TLS),
-    Row::new(&["ssl_c_ca_err"], Int, |inputs, _| verified(inputs, |it| it.authority)).needs(TLS),
+    Row::new(&["ssl_c_ca_err"], Int, |inputs, _| verified(inputs, |it| it.ca)).needs(TLS),
     Row::new(&["ssl_c_ca_err_depth"], Int, |inputs, _| verified(inputs, |it| it.depth.into()))
         .needs(TLS),
     Row::new(&["ssl_fc_npn"], Text, |_, _| Found::Nothing).needs(TLS).no_effect(NO_NPN),

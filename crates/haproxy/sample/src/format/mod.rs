@@ -53,7 +53,7 @@ enum Part {
 
 /// The kind of output that a log-format string produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Makes {
+pub enum FormatTarget {
     /// A log line: consecutive spaces are merged, and a missing value is `-`.
     Line,
     /// A header or a body: invalid bytes are percent-encoded, and values are not quoted.
@@ -83,7 +83,7 @@ pub struct Format(Arc<Inner>);
 struct Inner {
     text: String,
     parts: Vec<Part>,
-    target: Makes,
+    target: FormatTarget,
 }
 
 impl fmt::Debug for Format {
@@ -112,12 +112,12 @@ impl Format {
     /// A format that consists of literal text.
     pub fn literal(text: &str) -> Self {
         let parts = vec![Part::Text(crate::raw::show(text.as_bytes()).into())];
-        Self(Arc::new(Inner { text: text.to_owned(), parts, target: Makes::Message }))
+        Self(Arc::new(Inner { text: text.to_owned(), parts, target: FormatTarget::Message }))
     }
 
     fn built_in(text: &str) -> Self {
         // The tests compile all of them.
-        let made = Compiler::new(&NoFiles, Vec::new()).format(text, Makes::Line);
+        let made = Compiler::new(&NoFiles, Vec::new()).format(text, FormatTarget::Line);
         made.unwrap_or_else(|_| Self::literal(text))
     }
 
@@ -196,18 +196,18 @@ impl Format {
     /// Compiles a string. `expression` parses an expression at the start of a text, and returns it with its length.
     pub(crate) fn parse(
         text: &str,
-        target: Makes,
+        target: FormatTarget,
         expression: &mut dyn FnMut(&str) -> Result<(Expression, usize)>,
     ) -> Result<Self> {
         let mut parts: Vec<Part> = Vec::new();
         let (mut plain, mut names) = (Vec::new(), Vec::new());
-        let mut general = Flags { may_be_empty: target != Makes::Line, ..Flags::default() };
+        let mut general = Flags { may_be_empty: target != FormatTarget::Line, ..Flags::default() };
         let mut at = 0;
         let bytes = text.as_bytes();
         while let Some(&byte) = bytes.get(at) {
             let start = at;
             at += 1;
-            if byte == b' ' && matches!(target, Makes::Line | Makes::Id) {
+            if byte == b' ' && matches!(target, FormatTarget::Line | FormatTarget::Id) {
                 flush(&mut plain, &mut parts);
                 if !matches!(parts.last(), Some(Part::Space)) {
                     parts.push(Part::Space);
@@ -317,12 +317,12 @@ impl Format {
                     };
                     let text = value.map(Value::into_bytes).unwrap_or_default();
                     match target {
-                        Makes::Message | Makes::Id => encode::header(&text, *flags, out),
+                        FormatTarget::Message | FormatTarget::Id => encode::header(&text, *flags, out),
                         // As in HAProxy, a NUL ends the value. Log readers would truncate the whole line there.
-                        Makes::Line if !flags.binary => {
+                        FormatTarget::Line if !flags.binary => {
                             encode::text(text.split(|it| *it == 0).next(), *flags, out);
                         }
-                        Makes::Line | Makes::Value => encode::text(Some(&text), *flags, out),
+                        FormatTarget::Line | FormatTarget::Value => encode::text(Some(&text), *flags, out),
                     }
                 }
             }

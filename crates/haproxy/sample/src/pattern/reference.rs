@@ -23,7 +23,7 @@ pub struct Reference {
     /// The file that it came from.
     pub file: Option<String>,
     /// Where it is used, for `show acl`.
-    pub about: String,
+    pub description: String,
     /// It is a map: its entries have values.
     pub is_map: bool,
     /// A hash of the entries as loaded, independent of their order. Runtime changes do not affect it.
@@ -70,7 +70,7 @@ impl Reference {
         let number = number.map(OnceLock::from).unwrap_or_default();
         let is_acl = AtomicBool::new(!is_map);
         let is_dynamic = AtomicBool::new(false);
-        Self { number, file, about, is_map, digest, is_acl, is_dynamic, state: Mutex::new(state) }
+        Self { number, file, description: about, is_map, digest, is_acl, is_dynamic, state: Mutex::new(state) }
     }
 
     /// Its ID in the runtime API (`#3`): set by `-u`, or assigned when the configuration is complete.
@@ -187,7 +187,7 @@ impl Reference {
 
     /// Looks up a text with each method that uses the list (`get acl`, `get map`). Returns the method, whether it
     /// ignores case, and the matching entry.
-    pub fn look(&self, text: &str) -> Vec<(Method, bool, Option<Arc<Entry>>)> {
+    pub fn lookup(&self, text: &str) -> Vec<(Method, bool, Option<Arc<Entry>>)> {
         let text = raw::show(text.as_bytes());
         let views = self.state().views.clone();
         let found = views.iter().map(|view| {

@@ -74,7 +74,7 @@ fn entries_are_found_by_key_and_by_id_after_each_kind_of_change() {
     list.add("a", Some("5")).expect("a pattern");
     assert_eq!((list.remove(Which::Id(1)), list.remove(Which::Id(1))), (1, 0));
     assert_eq!((value(&exact, "a").as_deref(), ids()), (Some("4"), vec![2, 3, 4]));
-    assert_eq!(list.look("a")[0].2.as_ref().map(|entry| entry.id), Some(3));
+    assert_eq!(list.lookup("a")[0].2.as_ref().map(|entry| entry.id), Some(3));
     assert_eq!((list.remove(Which::Key("a")), list.remove(Which::Key("a"))), (2, 0));
     replace(&list, &[("c", "6")]);
     assert_eq!((list.set("7", Which::Key("b")), list.set("7", Which::Key("c"))), (0, 1));

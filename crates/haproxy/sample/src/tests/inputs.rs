@@ -150,7 +150,7 @@ impl Fixture {
         let users =
             UserList { name: "ul".to_owned(), groups: user.groups.clone(), users: vec![user] };
         let mut compiler = Compiler::new(&self.files, vec![Arc::new(users)]);
-        compiler.begin("fe");
+        compiler.start_proxy("fe");
         compiler
     }
 

@@ -7,7 +7,7 @@ use inputs::Fixture;
 use crate::condition::Holds;
 use crate::inputs::Bytes;
 use crate::termination::{Cause, Phase, Termination};
-use crate::{Compiler, Files, Format, Inputs, Makes};
+use crate::{Compiler, Files, Format, Inputs, FormatTarget};
 
 /// Escapes unprintable bytes, as in `expressions.txt`.
 fn escaped(text: &[u8]) -> String {
@@ -50,7 +50,7 @@ fn expression_results_match_haproxy() {
                 Some(format) => format.to_owned(),
                 None => format!("%[{input}]"),
             };
-            match compiler.format(&text, Makes::Message) {
+            match compiler.format(&text, FormatTarget::Message) {
                 Ok(format) => rendered(&format, &inputs),
                 Err(error) => format!("! {error}"),
             }
@@ -107,7 +107,7 @@ fn log_lines_match_haproxy() {
         ),
         ("%{+bin}[bin(610062)]", r"a\x00b".to_owned()),
     ] {
-        let format = fixture.compiler().format(format, Makes::Line).expect(format);
+        let format = fixture.compiler().format(format, FormatTarget::Line).expect(format);
         assert_eq!(line(&fixture, &format), expected, "{format:?}");
     }
     // A malformed request has no captures.
@@ -184,7 +184,7 @@ fn errors_have_a_position_and_a_suggestion() {
     let error =
         compiler.condition(&["if", "{", "src", "10.0.0.0/8", "x", "}"]).expect_err("a mistake");
     assert_eq!((error.word, error.at), (4, 0..1));
-    let error = compiler.format("a %[src,foo] b", Makes::Message).expect_err("a mistake");
+    let error = compiler.format("a %[src,foo] b", FormatTarget::Message).expect_err("a mistake");
     assert_eq!(error.at, 8..11);
     compiler.acl("is_api", &["path_beg", "/api"]).expect("an ACL");
     let error = compiler.condition(&["if", "!is_apy"]).expect_err("a mistake");
@@ -196,7 +196,7 @@ fn errors_have_a_position_and_a_suggestion() {
 fn acls_reject_fetches_that_never_return_a_value() {
     let fixture = Fixture::new();
     let mut compiler = fixture.compiler();
-    compiler.format("%[ssl_fc_unique_id,hex]", Makes::Message).expect("a format");
+    compiler.format("%[ssl_fc_unique_id,hex]", FormatTarget::Message).expect("a format");
     compiler.acl("bound", &["ssl_fc_unique_id", "-m", "found"]).expect_err("a mistake");
     let words = ["unless", "{", "ssl_fc_unique_id", "-m", "found", "}"];
     let error = compiler.condition(&words).expect_err("a mistake");

@@ -74,7 +74,7 @@ impl fmt::Debug for State {
 impl Checks {
     /// Adds the checks that any of these lists needs for the request's current credentials.
     pub fn request_all(&self, lists: &[Arc<UserList>], inputs: &Inputs<'_>) {
-        let header = inputs.request.and_then(|head| head.get(inputs.record.login_field()));
+        let header = inputs.request.and_then(|head| head.get(inputs.record.authorization_header()));
         let Some(header) = header.filter(|it| self.state().borrow().requested != *it) else {
             return;
         };

@@ -50,7 +50,7 @@ impl std::fmt::Debug for Password {
 
 impl Password {
     /// Why a hash cannot be used, if it cannot.
-    pub fn objection(hash: &str) -> Option<String> {
+    pub fn hash_error(hash: &str) -> Option<String> {
         crypt::crypt(b"", hash).is_none().then(|| {
             "this host does not support the password's hash method: create a hash with 'openssl passwd -6'".to_owned()
         })

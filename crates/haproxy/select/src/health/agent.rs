@@ -1,6 +1,6 @@
 //! Parses `agent-check` replies, and weights as agents and operators write them.
 
-use super::Order;
+use super::AdminCommand;
 
 /// One agent reply. Settings that it omits stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct Report {
     /// `maxconn:30`
     pub maxconn: Option<u32>,
     /// `ready`, `drain`, `maint`
-    pub order: Option<Order>,
+    pub command: Option<AdminCommand>,
     /// `up`: `true`; `down`, `fail`, `stopped`: `false`.
     pub up: Option<bool>,
     /// The text after `#`: `down#database is gone`
@@ -33,9 +33,9 @@ impl Report {
             match word.to_ascii_lowercase().as_str() {
                 "up" => report.up = Some(true),
                 "down" | "fail" | "stopped" => report.up = Some(false),
-                "ready" => report.order = Some(Order::Ready),
-                "drain" => report.order = Some(Order::Drain),
-                "maint" => report.order = Some(Order::Maintain),
+                "ready" => report.command = Some(AdminCommand::Ready),
+                "drain" => report.command = Some(AdminCommand::Drain),
+                "maint" => report.command = Some(AdminCommand::Maintain),
                 other => {
                     let weight = other
                         .strip_prefix("weight:")

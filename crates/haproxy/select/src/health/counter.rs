@@ -64,7 +64,7 @@ impl Counter {
     }
 
     /// Whether the last check agreed with the current state.
-    pub fn is_certain(&self) -> bool {
+    pub fn is_stable(&self) -> bool {
         self.streak == 0
     }
 
@@ -79,14 +79,14 @@ impl Counter {
     }
 
     /// The count and the threshold, as in HAProxy's status: `UP 2/3`, `DOWN 1/2`.
-    pub fn share(&self) -> (u32, u32) {
+    pub fn progress(&self) -> (u32, u32) {
         let threshold = self.threshold();
         (if self.up { threshold - self.streak } else { self.streak }, threshold)
     }
 
     /// HAProxy's `check_health`: 0 for down, `rise` or more for up.
     pub fn number(&self) -> u32 {
-        let (count, _) = self.share();
+        let (count, _) = self.progress();
         if self.up { self.rise.max(1) - 1 + count } else { count }
     }
 

@@ -10,7 +10,7 @@ mod verdict;
 pub use agent::{Report, parse_weight};
 pub use counter::Counter;
 pub use types::{
-    Cause, Change, Event, Hold, Initial, OnError, Order, Outcome, Settings, State, Tail, View,
+    Cause, Change, Event, OverrideState, Initial, OnError, AdminCommand, Outcome, Settings, State, LogSuffix, View,
 };
 pub use verdict::{Status, Verdict};
 
@@ -119,7 +119,7 @@ impl Health {
     }
 
     /// The first check after a reload may have gone to the server's former address: the next one decides instead.
-    pub fn repeat_chance(&mut self) {
+    pub fn renew_fast_rise(&mut self) {
         self.has_fast_rise = self.is_checked();
         if self.has_fast_rise && self.check.is_up() {
             self.check.set_barely_up();
@@ -134,7 +134,7 @@ impl Health {
     }
 
     /// Whether [`Self::inherit`] granted a fast rise, and no check has completed since.
-    pub fn has_chance(&self) -> bool {
+    pub fn has_fast_rise(&self) -> bool {
         self.has_fast_rise
     }
 
@@ -152,7 +152,7 @@ impl Health {
             Event::Agent(_) if !self.agent.enabled => {}
             Event::Agent(report) => self.handle_agent_report(&report, now, &mut changes),
             Event::Traffic(succeeded) => self.handle_traffic(succeeded, now, &mut changes),
-            Event::Order(command) => {
+            Event::Command(command) => {
                 let before = self.check.number();
                 self.handle_command(command, &Cause::Operator, now, &mut changes);
                 if changes.is_empty() && self.check.number() != before {
@@ -162,8 +162,8 @@ impl Health {
             }
             Event::Override(hold) => {
                 let bit = match hold {
-                    Some(Hold::Maintain) => admin::MAINTAINED_BY_OVERRIDE,
-                    Some(Hold::Drain) => admin::DRAINED_BY_OVERRIDE,
+                    Some(OverrideState::Maintain) => admin::MAINTAINED_BY_OVERRIDE,
+                    Some(OverrideState::Drain) => admin::DRAINED_BY_OVERRIDE,
                     None => 0,
                 };
                 let admin = self.admin & !admin::ANY_OVERRIDE | bit;
@@ -232,7 +232,7 @@ impl Health {
     fn handle_agent_report(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
         changes.extend(report.weight.map(Change::Weight));
         changes.extend(report.maxconn.map(Change::MaxConnections));
-        if let Some(command) = report.order {
+        if let Some(command) = report.command {
             self.handle_command(command, &Cause::Agent, now, changes);
         }
         let Some(up) = report.up else { return };
@@ -279,7 +279,7 @@ impl Health {
 
     fn handle_command(
         &mut self,
-        command: Order,
+        command: AdminCommand,
         cause: &Cause,
         now: Time,
         changes: &mut Vec<Change>,
@@ -289,38 +289,38 @@ impl Health {
         let only = |flag: u8, on: bool| if on { before | flag } else { before & !flag };
         let mut set = |admin: u8| self.set_admin(admin, cause, now, changes);
         match command {
-            Order::Ready => set(free),
-            Order::Drain => set(free | admin::DRAINED),
-            Order::Maintain => set(free | admin::MAINTAINED),
-            Order::Maintained(on) => set(only(admin::MAINTAINED, on)),
-            Order::Drained(on) => set(only(admin::DRAINED, on)),
-            Order::Up | Order::Stopping | Order::Down if self.settings.track.is_some() => {}
-            Order::Up => {
+            AdminCommand::Ready => set(free),
+            AdminCommand::Drain => set(free | admin::DRAINED),
+            AdminCommand::Maintain => set(free | admin::MAINTAINED),
+            AdminCommand::Maintained(on) => set(only(admin::MAINTAINED, on)),
+            AdminCommand::Drained(on) => set(only(admin::DRAINED, on)),
+            AdminCommand::Up | AdminCommand::Stopping | AdminCommand::Down if self.settings.track.is_some() => {}
+            AdminCommand::Up => {
                 self.check.set_stable(true);
                 self.set_state(State::Running, cause.clone(), now, changes);
             }
-            Order::Stopping => {
+            AdminCommand::Stopping => {
                 self.check.set_stable(true);
                 self.set_state(State::Stopping, cause.clone(), now, changes);
             }
-            Order::Down => {
+            AdminCommand::Down => {
                 self.check.set_stable(false);
                 self.set_state(State::Stopped, cause.clone(), now, changes);
             }
-            Order::AgentUp | Order::AgentDown if !self.agent.enabled => {}
-            Order::AgentUp => {
+            AdminCommand::AgentUp | AdminCommand::AgentDown if !self.agent.enabled => {}
+            AdminCommand::AgentUp => {
                 self.agent.set_stable(true);
                 self.set_state(State::Running, cause.clone(), now, changes);
             }
-            Order::AgentDown => {
+            AdminCommand::AgentDown => {
                 self.agent.set_stable(false);
                 self.set_state(State::Stopped, cause.clone(), now, changes);
             }
-            Order::Check(on) => {
+            AdminCommand::Check(on) => {
                 self.check.enabled = on && self.settings.check;
                 self.observed = self.observed.filter(|_| on);
             }
-            Order::Agent(on) => self.agent.enabled = on && self.settings.agent.is_some(),
+            AdminCommand::Agent(on) => self.agent.enabled = on && self.settings.agent.is_some(),
         }
     }
 
@@ -432,7 +432,7 @@ impl Health {
         self.changed = changed;
     }
 
-    /// State that HAProxy's columns lack: 1 tracks another server, 4 [`Self::has_chance`], 16 the agent reported
+    /// State that HAProxy's columns lack: 1 tracks another server, 4 [`Self::has_fast_rise`], 16 the agent reported
     /// `down`. Earlier versions also set 2, 8, 32 and 64: do not reuse them.
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Counter, Health, Hold, Order, Settings, State, View, admin};
+use super::{Counter, Health, OverrideState, AdminCommand, Settings, State, View, admin};
 use crate::Time;
 use crate::select::Usable;
 
@@ -20,16 +20,16 @@ impl Health {
         }
         let Self { check, agent, .. } = self;
         let (check, agent) = self.tracked.map_or((*check, *agent), |view| (view.check, view.agent));
-        let is_stable = check.is_certain();
+        let is_stable = check.is_stable();
         let with_count = |word| {
-            let (count, threshold) = check.share();
+            let (count, threshold) = check.progress();
             format!("{word} {count}/{threshold}")
         };
         match self.state {
             State::Running | State::Starting => {
                 let drained = self.admin & admin::ANY_DRAIN != 0;
                 match (drained, check.enabled && !is_stable) {
-                    (true, _) if agent.enabled && self.hold().is_none() => {
+                    (true, _) if agent.enabled && self.override_state().is_none() => {
                         "DRAIN (agent)".to_owned()
                     }
                     (true, true) => with_count("DRAIN"),
@@ -74,8 +74,8 @@ impl Health {
         match self.state {
             _ if self.is_maintained() => Usable::No,
             State::Stopped => Usable::No,
-            State::Stopping => Usable::OnlyReturning,
-            _ if self.admin & admin::ANY_DRAIN != 0 => Usable::OnlyReturning,
+            State::Stopping => Usable::OnlyPersistent,
+            _ if self.admin & admin::ANY_DRAIN != 0 => Usable::OnlyPersistent,
             State::Starting | State::Running => Usable::Yes,
         }
     }
@@ -94,7 +94,7 @@ impl Health {
     /// The time until the next check: `fastinter` during a transition, `downinter` while down, otherwise `inter`.
     pub fn interval(&self) -> Duration {
         let Settings { interval, fast, down, .. } = &self.settings;
-        let special = match (self.check.is_certain(), self.check.is_up()) {
+        let special = match (self.check.is_stable(), self.check.is_up()) {
             (false, _) => fast,
             (true, false) => down,
             (true, true) => &None,
@@ -108,7 +108,7 @@ impl Health {
     }
 
     /// Whether the agent should be polled. It is during maintenance too, which the agent itself may have set.
-    pub fn is_asked(&self) -> bool {
+    pub fn is_agent_enabled(&self) -> bool {
         self.agent.enabled
     }
 
@@ -121,7 +121,7 @@ impl Health {
     }
 
     /// Whether a command or its agent has put it into maintenance or drain.
-    pub fn is_set_aside(&self) -> bool {
+    pub fn has_forced_admin_state(&self) -> bool {
         self.admin & (admin::MAINTAINED | admin::DRAINED) != 0 && !self.settings.disabled
     }
 
@@ -143,15 +143,15 @@ impl Health {
 
     /// Whether a command applies, as HAProxy's statistics page counts: `state ready` always does, `enable` only in
     /// maintenance.
-    pub fn heeds(&self, command: Order) -> bool {
+    pub fn is_affected_by(&self, command: AdminCommand) -> bool {
         match command {
-            Order::Ready | Order::Drain | Order::Maintain => true,
-            Order::Maintained(on) => on != (self.admin & admin::MAINTAINED != 0),
-            Order::Drained(on) => on != (self.admin & admin::DRAINED != 0),
-            Order::Up | Order::Stopping | Order::Down => self.settings.track.is_none(),
-            Order::AgentUp | Order::AgentDown => self.agent.enabled,
-            Order::Check(_) => self.settings.check,
-            Order::Agent(_) => self.settings.agent.is_some(),
+            AdminCommand::Ready | AdminCommand::Drain | AdminCommand::Maintain => true,
+            AdminCommand::Maintained(on) => on != (self.admin & admin::MAINTAINED != 0),
+            AdminCommand::Drained(on) => on != (self.admin & admin::DRAINED != 0),
+            AdminCommand::Up | AdminCommand::Stopping | AdminCommand::Down => self.settings.track.is_none(),
+            AdminCommand::AgentUp | AdminCommand::AgentDown => self.agent.enabled,
+            AdminCommand::Check(_) => self.settings.check,
+            AdminCommand::Agent(_) => self.settings.agent.is_some(),
         }
     }
 
@@ -163,20 +163,20 @@ impl Health {
     /// The administrative state (`srv_admin_state`). An override appears as an inherited state, which is not restored
     /// from a state file.
     pub fn admin(&self) -> u8 {
-        let inherited = match self.hold() {
-            Some(Hold::Maintain) => admin::MAINTAINED_INHERITED,
-            Some(Hold::Drain) => admin::DRAINED_INHERITED,
+        let inherited = match self.override_state() {
+            Some(OverrideState::Maintain) => admin::MAINTAINED_INHERITED,
+            Some(OverrideState::Drain) => admin::DRAINED_INHERITED,
             None => 0,
         };
         self.admin & !admin::ANY_OVERRIDE | inherited
     }
 
     /// The state that an override imposes, if any.
-    pub fn hold(&self) -> Option<Hold> {
+    pub fn override_state(&self) -> Option<OverrideState> {
         match self.admin & admin::ANY_OVERRIDE {
             0 => None,
-            admin::DRAINED_BY_OVERRIDE => Some(Hold::Drain),
-            _ => Some(Hold::Maintain),
+            admin::DRAINED_BY_OVERRIDE => Some(OverrideState::Drain),
+            _ => Some(OverrideState::Maintain),
         }
     }
 

@@ -39,8 +39,8 @@ fn checks_take_a_server_down_and_up_again() {
         (Outcome::Failed, "DOWN", Usable::No, ""),
         (Outcome::Passed, "DOWN 1/2", Usable::No, ""),
         (Outcome::Passed, "UP", Usable::Yes, "is UP"),
-        (Outcome::Stopping, "NOLB", Usable::OnlyReturning, "is stopping"),
-        (Outcome::Failed, "NOLB 2/3", Usable::OnlyReturning, ""),
+        (Outcome::Stopping, "NOLB", Usable::OnlyPersistent, "is stopping"),
+        (Outcome::Failed, "NOLB 2/3", Usable::OnlyPersistent, ""),
         (Outcome::Passed, "UP", Usable::Yes, "is UP"),
     ] {
         assert_eq!(lines(&mut health, Event::Check(outcome)).join("|"), change, "{status}");
@@ -60,7 +60,7 @@ fn first_failure_after_startup_takes_server_down() {
 fn commands_change_state_and_log_as_in_haproxy() {
     let plain = Settings::default();
     let disabled = Settings { disabled: true, ..checked() };
-    use Order::{Down, Drain, Maintain, Ready, Stopping, Up};
+    use AdminCommand::{Down, Drain, Maintain, Ready, Stopping, Up};
     for (settings, steps) in [
         (
             plain,
@@ -90,10 +90,10 @@ fn commands_change_state_and_log_as_in_haproxy() {
     ] {
         let mut health = Health::new(settings, START);
         for &(command, line, status, admin) in steps {
-            assert_eq!(lines(&mut health, Event::Order(command)), [line]);
+            assert_eq!(lines(&mut health, Event::Command(command)), [line]);
             assert_eq!((health.status().as_str(), health.admin()), (status, admin), "{command:?}");
             assert_eq!(
-                lines(&mut health, Event::Order(command)),
+                lines(&mut health, Event::Command(command)),
                 [""; 0],
                 "repeating a command changes nothing"
             );
@@ -107,7 +107,7 @@ fn tracking_server_follows_tracked_server() {
     let mut follower =
         Health::new(Settings { track: Some("b/checked".into()), ..Settings::default() }, START);
     leader.handle(Event::Check(Outcome::Passed), START);
-    use Order::{Down, Drain, Maintain, Ready, Stopping, Up};
+    use AdminCommand::{Down, Drain, Maintain, Ready, Stopping, Up};
     for (command, line, status, admin) in [
         (Drain, "enters drain state via b/checked", "DRAIN", 16),
         (Maintain, "is going DOWN for maintenance via b/checked", "MAINT (via b/checked)", 2),
@@ -118,17 +118,17 @@ fn tracking_server_follows_tracked_server() {
         (Maintain, "was DOWN and now enters maintenance via b/checked", "MAINT (via b/checked)", 2),
         (Drain, "is UP/DRAIN (leaving maintenance)", "DRAIN 1/3", 16),
     ] {
-        leader.handle(Event::Order(command), START);
+        leader.handle(Event::Command(command), START);
         assert_eq!(lines(&mut follower, Event::Tracked(leader.view())), [line]);
         assert_eq!((follower.status().as_str(), follower.admin()), (status, admin), "{command:?}");
     }
     assert_eq!(
-        lines(&mut follower, Event::Order(Down)),
+        lines(&mut follower, Event::Command(Down)),
         [""; 0],
         "the health of a tracking server cannot be forced"
     );
     // A changed count propagates to servers that track the follower.
-    leader.handle(Event::Order(Ready), START);
+    leader.handle(Event::Command(Ready), START);
     follower.handle(Event::Tracked(leader.view()), START);
     leader.handle(Event::Check(Outcome::Passed), START);
     assert_eq!(follower.handle(Event::Tracked(leader.view()), START), [Change::Counted]);
@@ -287,9 +287,9 @@ fn unresolved_name_puts_server_into_maintenance() {
 fn restore_reproduces_saved_state() {
     let mut before = Health::new(checked(), START);
     for command in
-        [Order::Down, Order::Drain, Order::Maintain, Order::Ready, Order::Drain, Order::Up]
+        [AdminCommand::Down, AdminCommand::Drain, AdminCommand::Maintain, AdminCommand::Ready, AdminCommand::Drain, AdminCommand::Up]
     {
-        before.handle(Event::Order(command), at(5));
+        before.handle(Event::Command(command), at(5));
         let mut after = Health::new(checked(), at(9));
         after.restore(
             before.state() as u8,
@@ -342,14 +342,14 @@ fn reload_keeps_only_check_results() {
         (vec![passed.clone(), failed.clone()], "UP 2/3"),
         (vec![failed.clone()], "DOWN"),
         (vec![Event::Check(Outcome::Stopping)], "NOLB"),
-        (vec![failed.clone(), Event::Order(Order::Up)], "DOWN"),
-        (vec![passed.clone(), Event::Order(Order::Down), passed.clone()], "UP"),
-        (vec![passed.clone(), Event::Order(Order::Drain)], "UP"),
+        (vec![failed.clone(), Event::Command(AdminCommand::Up)], "DOWN"),
+        (vec![passed.clone(), Event::Command(AdminCommand::Down), passed.clone()], "UP"),
+        (vec![passed.clone(), Event::Command(AdminCommand::Drain)], "UP"),
         (vec![passed.clone(), Event::Traffic(false)], "UP"),
         (vec![passed, reply("down drain\n")], "UP"),
         // Results from before checks were suspended are out of date.
-        (vec![failed.clone(), Event::Order(Order::Maintain)], "UP 1/3"),
-        (vec![failed, Event::Order(Order::Check(false))], "UP 1/3"),
+        (vec![failed.clone(), Event::Command(AdminCommand::Maintain)], "UP 1/3"),
+        (vec![failed, Event::Command(AdminCommand::Check(false))], "UP 1/3"),
     ] {
         assert_eq!(reloaded(&settings, &events).status(), expected, "{events:?}");
     }
@@ -408,11 +408,11 @@ fn dynamic_server_is_checked_only_after_enable() {
     let settings =
         Settings { disabled: true, added: true, agent: Some(Duration::ZERO), ..checked() };
     let mut health = Health::new(settings, START);
-    health.handle(Event::Order(Order::Ready), START);
-    assert_eq!((health.is_checked(), health.is_asked()), (false, false));
-    health.handle(Event::Order(Order::Check(true)), START);
-    health.handle(Event::Order(Order::Agent(true)), START);
-    assert_eq!((health.is_checked(), health.is_asked()), (true, true));
+    health.handle(Event::Command(AdminCommand::Ready), START);
+    assert_eq!((health.is_checked(), health.is_agent_enabled()), (false, false));
+    health.handle(Event::Command(AdminCommand::Check(true)), START);
+    health.handle(Event::Command(AdminCommand::Agent(true)), START);
+    assert_eq!((health.is_checked(), health.is_agent_enabled()), (true, true));
 }
 
 #[test]
@@ -420,9 +420,9 @@ fn withdrawn_by_reports_the_source() {
     let passed = Event::Check(Outcome::Passed);
     for (event, expected) in [
         (passed.clone(), None),
-        (Event::Order(Order::Down), None),
-        (Event::Order(Order::Drain), Some("command")),
-        (Event::Order(Order::Maintain), Some("command")),
+        (Event::Command(AdminCommand::Down), None),
+        (Event::Command(AdminCommand::Drain), Some("command")),
+        (Event::Command(AdminCommand::Maintain), Some("command")),
         (Event::Check(Outcome::Stopping), Some("check")),
     ] {
         let mut health = reloaded(&checked(), std::slice::from_ref(&passed));

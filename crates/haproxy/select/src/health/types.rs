@@ -108,9 +108,9 @@ pub enum Event {
     /// A request succeeded (`true`) or failed, according to `observe`.
     Traffic(bool),
     /// An operator's command.
-    Order(Order),
+    Command(AdminCommand),
     /// An override of `standfast server` starts, changes or ends. No other event can undo it.
-    Override(Option<Hold>),
+    Override(Option<OverrideState>),
     /// The tracked server's current state. Send it at startup, and after each event of that server.
     Tracked(View),
     /// Whether the server's name resolves to an address.
@@ -123,7 +123,7 @@ pub enum Event {
 
 /// The state that an override imposes on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum OverrideState {
     /// `DRAIN`
     Drain,
     /// `MAINT`
@@ -141,7 +141,7 @@ pub enum Outcome {
 
 /// Commands of the runtime API and the statistics page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum AdminCommand {
     /// `set server … state ready`
     Ready,
     /// `state drain`
@@ -234,7 +234,7 @@ pub enum Cause {
 
 /// The suffix of HAProxy's log line about a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tail {
+pub enum LogSuffix {
     None,
     /// `. 2 active and 0 backup servers online. 0 sessions requeued, 0 total in queue.`
     Online,
@@ -245,11 +245,11 @@ pub enum Tail {
 impl Change {
     /// The suffix of HAProxy's log line. The line starts with `Server backend/server ` and this change as text; after a
     /// check or an agent reply, `, reason: …` precedes the suffix.
-    pub fn tail(&self) -> Tail {
+    pub fn log_suffix(&self) -> LogSuffix {
         match self {
-            Self::Up(_) | Self::Stopping(_) | Self::Drained(_) => Tail::Online,
-            Self::Down(_) | Self::Maintained { was_up: true, .. } => Tail::Left,
-            _ => Tail::None,
+            Self::Up(_) | Self::Stopping(_) | Self::Drained(_) => LogSuffix::Online,
+            Self::Down(_) | Self::Maintained { was_up: true, .. } => LogSuffix::Left,
+            _ => LogSuffix::None,
         }
     }
 

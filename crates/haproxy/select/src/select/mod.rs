@@ -1,7 +1,7 @@
 //! Selects the server for a backend's next request: algorithms, slots (`maxconn`) and queues.
 //!
 //! A slot is a permit. A caller that receives [`Assignment::Server`], or is dequeued by
-//! [`Pool::give_back`] or [`Pool::next`], holds one and must release it exactly once.
+//! [`Pool::release`] or [`Pool::next`], holds one and must release it exactly once.
 //!
 //! | file | what it decides |
 //! |---|---|
@@ -34,7 +34,7 @@ use turns::Rank;
 /// Weights are counted in sixteenths, so that a slow start has steps.
 const SCALE: u32 = 16;
 
-/// The servers of a backend, each with a handle chosen by the owner. Indexes match the owner's list. [`Self::renew`]
+/// The servers of a backend, each with a handle chosen by the owner. Indexes match the owner's list. [`Self::replace_servers`]
 /// may change them; [`Self::find`] returns the new index.
 #[derive(Debug)]
 pub struct Pool<T = ()> {
@@ -163,7 +163,7 @@ impl<T> Pool<T> {
     /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range,
     /// if it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
     /// [`Self::next`] afterwards.
-    pub fn renew(
+    pub fn replace_servers(
         &mut self,
         settings: Settings,
         range: Range<usize>,
@@ -216,13 +216,13 @@ impl<T> Pool<T> {
     }
 
     /// The handle of the server at an index.
-    pub fn who(&self, server: usize) -> Option<&T> {
+    pub fn handle(&self, server: usize) -> Option<&T> {
         self.servers.get(server).map(|it| &it.handle)
     }
 
     /// The current index of a server that was at `index`. `None`: it was removed.
     pub fn find(&self, index: usize, is_wanted: impl Fn(&T) -> bool) -> Option<usize> {
-        match self.who(index) {
+        match self.handle(index) {
             Some(handle) if is_wanted(handle) => Some(index),
             _ => self.servers.iter().position(|it| is_wanted(&it.handle)),
         }
@@ -243,7 +243,7 @@ impl<T> Pool<T> {
             if criteria.force || !self.is_queue_full(server) {
                 return self.wait_at(server, true, criteria, now);
             }
-            if criteria.stays {
+            if criteria.is_strict {
                 return Assignment::Unavailable(Unavailable::QueueFull(server));
             }
             // The server's queue is full, so persistence is dropped and another server is selected.
@@ -283,7 +283,7 @@ impl<T> Pool<T> {
 
     /// Releases a slot. Returns the queued request that acquires it, and the server. With `minconn`, more slots may
     /// have become free: call [`Self::next`].
-    pub fn give_back(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
+    pub fn release(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         if let Some(it) = self.servers.get_mut(server).filter(|it| it.served > 0) {
             it.served -= 1;
             self.served -= 1;
@@ -386,8 +386,8 @@ impl<T> Pool<T> {
         let is_last = self.group.is_empty();
         match usable {
             Usable::Yes => return Vec::new(),
-            Usable::OnlyReturning if is_last => {}
-            Usable::OnlyReturning | Usable::No => self.queues.release(server, redispatch),
+            Usable::OnlyPersistent if is_last => {}
+            Usable::OnlyPersistent | Usable::No => self.queues.release(server, redispatch),
         }
         self.rehash_queued();
         let refused: Vec<_> =
@@ -468,8 +468,8 @@ impl<T> Pool<T> {
     }
 
     /// Whether operators and agents may set this weight on a server whose weight in the file is `configured`.
-    pub fn takes_weight(&self, weight: u32, configured: u32) -> bool {
-        self.settings.takes_weight(weight, configured)
+    pub fn accepts_weight(&self, weight: u32, configured: u32) -> bool {
+        self.settings.accepts_weight(weight, configured)
     }
 
     /// A server's current settings, including runtime changes.

@@ -24,7 +24,7 @@ fn order(pool: &mut Pool, all_criteria: impl IntoIterator<Item = SelectionCriter
         match pool.assign(&criteria, START) {
             Assignment::Server(server) => {
                 order += &(server + 1).to_string();
-                assert_eq!(pool.give_back(server, START), None);
+                assert_eq!(pool.release(server, START), None);
             }
             _ => order.push('-'),
         }
@@ -199,7 +199,7 @@ fn each_round_follows_the_weights() {
                         panic!("no server")
                     };
                     counts[server] += 1;
-                    pool.give_back(server, START);
+                    pool.release(server, START);
                 }
                 for (count, weight) in counts.iter().zip(&weights) {
                     assert!(count.abs_diff(*weight) <= 1, "{algorithm:?} {weights:?}: {counts:?}");
@@ -215,7 +215,7 @@ fn full_server_does_not_catch_up_on_missed_turns() {
     let mut pool = Pool::new(by(Algorithm::RoundRobin), members);
     assert_eq!(pool.assign(&SelectionCriteria::default(), START), Assignment::Server(0));
     assert!(!order(&mut pool, [SelectionCriteria::default(); 600]).contains('1'));
-    pool.give_back(0, START);
+    pool.release(0, START);
     let after = order(&mut pool, [SelectionCriteria::default(); 60]);
     assert!(after.matches('1').count() <= 23, "{after}");
 }
@@ -252,7 +252,7 @@ fn raised_weight_takes_effect_immediately() {
     let by_command: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
     let by_reload: fn(&mut Pool) = |pool| {
         let member = Member { weight: 256, ..Member::default() };
-        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|index| (member, (), Some(index))));
+        pool.replace_servers(by(Algorithm::RoundRobin), 0..3, (0..3).map(|index| (member, (), Some(index))));
     };
     for raise in [by_command, by_reload] {
         let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
@@ -344,14 +344,14 @@ fn churn(pool: &mut Pool, rng: &mut Rng) {
             }
             5 | 6 if !taken.is_empty() => {
                 let server = taken.swap_remove(rng.below(taken.len()));
-                grant(pool.give_back(server, now), &mut taken, &mut waiting);
+                grant(pool.release(server, now), &mut taken, &mut waiting);
             }
             7 if !waiting.is_empty() => {
                 let ticket = waiting.swap_remove(rng.below(waiting.len()));
                 assert!(pool.withdraw(ticket) && !pool.withdraw(ticket));
             }
             8 => {
-                let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][rng.below(3)];
+                let usable = [Usable::Yes, Usable::OnlyPersistent, Usable::No][rng.below(3)];
                 let refused = pool.set_usable(rng.below(4), usable);
                 waiting.retain(|ticket| !refused.contains(ticket));
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
@@ -393,7 +393,7 @@ fn churn(pool: &mut Pool, rng: &mut Rng) {
     }
     while grant(pool.next(START), &mut taken, &mut waiting) {}
     while let Some(server) = taken.pop() {
-        grant(pool.give_back(server, START), &mut taken, &mut waiting);
+        grant(pool.release(server, START), &mut taken, &mut waiting);
     }
     assert_eq!(waiting, [], "no request remains queued");
     assert_eq!((0..4).map(|server| pool.served(server)).sum::<u32>(), 0);
@@ -418,7 +418,7 @@ fn queue_is_ordered_by_priority_then_arrival() {
         request(1, -900, 5),
     ];
     let served: Vec<_> =
-        std::iter::from_fn(|| Some(Assignment::Wait(pool.give_back(0, START)?.0))).collect();
+        std::iter::from_fn(|| Some(Assignment::Wait(pool.release(0, START)?.0))).collect();
     assert_eq!(served, [3, 2, 0, 1, 4].map(|number: usize| waits[number]));
 }
 
@@ -445,7 +445,7 @@ fn persistent_client_gets_its_server_or_is_queued_for_it() {
         panic!("it waits for its server")
     };
     assert_eq!(pool.queued_at(1), 1);
-    let stays = SelectionCriteria { stays: true, ..persistent };
+    let stays = SelectionCriteria { is_strict: true, ..persistent };
     assert_eq!(
         pool.assign(&stays, START),
         Assignment::Unavailable(Unavailable::QueueFull(1)),
@@ -456,8 +456,8 @@ fn persistent_client_gets_its_server_or_is_queued_for_it() {
         Assignment::Server(0),
         "the queue is full: another server"
     );
-    assert_eq!(pool.give_back(0, START), None, "the other server is not its own");
-    assert_eq!(pool.give_back(1, START), Some((first, 1)));
+    assert_eq!(pool.release(0, START), None, "the other server is not its own");
+    assert_eq!(pool.release(1, START), Some((first, 1)));
     pool.set_usable(1, Usable::No);
     assert_eq!(pool.assign(&persistent, START), Assignment::Server(0));
     let forced = pool.assign(&SelectionCriteria { force: true, ..persistent }, START);
@@ -472,7 +472,7 @@ fn persistent_client_gets_its_server_or_is_queued_for_it() {
 #[test]
 fn a_drained_server_keeps_its_clients() {
     let mut pool = pool(by(Algorithm::RoundRobin), &[1, 1]);
-    pool.set_usable(0, Usable::OnlyReturning);
+    pool.set_usable(0, Usable::OnlyPersistent);
     let persistent = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
     assert_eq!(
         order(&mut pool, [SelectionCriteria::default(), persistent, SelectionCriteria::default()]),
@@ -492,14 +492,14 @@ fn hashed_request_leaves_the_queue_of_a_drained_server() {
     else {
         panic!("the server is full");
     };
-    pool.set_usable(0, Usable::OnlyReturning);
+    pool.set_usable(0, Usable::OnlyPersistent);
     assert_eq!([pool.next(START), pool.next(START)], [Some((hashed, 1)), None]);
-    assert_eq!(pool.give_back(0, START), Some((persistent, 0)));
+    assert_eq!(pool.release(0, START), Some((persistent, 0)));
 }
 
 #[test]
 fn queued_requests_are_rejected_when_the_last_server_is_lost() {
-    for gone in [Usable::No, Usable::OnlyReturning] {
+    for gone in [Usable::No, Usable::OnlyPersistent] {
         let member = Member { maxconn: 1, ..Member::default() };
         let mut pool = Pool::new(Settings::default(), [member; 2]);
         let [_, _, Assignment::Wait(ticket)] =
@@ -510,7 +510,7 @@ fn queued_requests_are_rejected_when_the_last_server_is_lost() {
         assert_eq!(pool.set_usable(0, gone), []);
         assert_eq!(pool.set_usable(1, gone), [ticket]);
         pool.set_usable(0, Usable::Yes);
-        assert_eq!(pool.give_back(0, START), None);
+        assert_eq!(pool.release(0, START), None);
     }
 }
 
@@ -596,7 +596,7 @@ fn queued_requests_are_rehashed_when_their_server_fails() {
     };
     pool.set_usable(0, Usable::No);
     assert_eq!([pool.next(START), pool.next(START)], [Some((first, 2)), None]);
-    assert_eq!(pool.give_back(2, START), Some((second, 2)));
+    assert_eq!(pool.release(2, START), Some((second, 2)));
 }
 
 #[test]
@@ -665,7 +665,7 @@ fn least_time_avoids_slow_and_failing_servers_and_probes_them() {
             };
             counts[server] += 1;
             pool.report(server, Duration::from_millis(times[server]), server == fails);
-            pool.give_back(server, now);
+            pool.release(server, now);
         }
         counts
     };
@@ -694,14 +694,14 @@ fn slots_and_queues_follow_their_servers_across_a_reload() {
     let Assignment::Wait(lost) = pool.assign(&to(0), START) else { panic!("its server is full") };
     let Assignment::Wait(kept) = pool.assign(&to(1), START) else { panic!("its server is full") };
     let servers = [(3, Some(2)), (2, Some(1)), (4, None)];
-    pool.renew(by(Algorithm::RoundRobin), 0..3, servers.map(|(id, old)| (member(id), id, old)));
+    pool.replace_servers(by(Algorithm::RoundRobin), 0..3, servers.map(|(id, old)| (member(id), id, old)));
     assert_eq!([0, 1, 2].map(|index| pool.served(index)), [1, 1, 0]);
     assert_eq!(
         [1, 2, 3].map(|id| pool.find(id as usize - 1, |handle| *handle == id)),
         [None, Some(1), Some(0)]
     );
     assert_eq!(pool.next(START), Some((lost, 2)), "its server was removed, so any will do");
-    assert_eq!(pool.give_back(1, START), Some((kept, 1)));
+    assert_eq!(pool.release(1, START), Some((kept, 1)));
 }
 
 #[test]
@@ -714,7 +714,7 @@ fn ring_with_replaced_servers_equals_a_new_ring() {
         members.remove(3);
         members.push(Member { id, weight: 3, ..Member::default() });
         (members[0].key, members[1].weight) = (Some(id), id % 3);
-        pool.renew(settings, 0..members.len(), members.iter().map(|member| (*member, (), None)));
+        pool.replace_servers(settings, 0..members.len(), members.iter().map(|member| (*member, (), None)));
         let new = Pool::new(settings, members.clone());
         assert_eq!(format!("{:?}", pool.ring), format!("{:?}", new.ring));
     }
@@ -741,9 +741,9 @@ fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
                     0 if count < 12 => {
                         let (id, usable) = (step + 10, Usable::No);
                         let member = Member { id, usable, maxconn: 2, ..Member::default() };
-                        pool.renew(settings, count..count, [(member, (), None)]);
+                        pool.replace_servers(settings, count..count, [(member, (), None)]);
                     }
-                    1 if is_idle && count > 3 => pool.renew(settings, at..at + 1, []),
+                    1 if is_idle && count > 3 => pool.replace_servers(settings, at..at + 1, []),
                     2 => drop(pool.set_usable(at, Usable::No)),
                     3 => drop(pool.set_usable(at, Usable::Yes)),
                     4 => pool.set_maxconn(at, 1 + step % 2),
@@ -755,7 +755,7 @@ fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
                         }
                     }
                     _ => {
-                        given.extend(freed.and_then(|it| pool.give_back(it, START)).map(|it| it.1));
+                        given.extend(freed.and_then(|it| pool.release(it, START)).map(|it| it.1));
                     }
                 }
                 given.extend(std::iter::from_fn(|| pool.next(START)).map(|(_, server)| server));

@@ -47,7 +47,7 @@ impl Settings {
 
     /// Whether a server whose weight in the file is `configured` may get this weight. In a static pool, any other
     /// weight but 0 would remap the clients of all servers.
-    pub fn takes_weight(&self, weight: u32, configured: u32) -> bool {
+    pub fn accepts_weight(&self, weight: u32, configured: u32) -> bool {
         !self.is_static() || weight == configured || weight == 0
     }
 }
@@ -134,7 +134,7 @@ pub enum Usable {
     #[default]
     Yes,
     /// Only persistent clients (`DRAIN`, `NOLB`).
-    OnlyReturning,
+    OnlyPersistent,
     No,
 }
 
@@ -148,7 +148,7 @@ pub struct SelectionCriteria {
     /// That server and no other, usable or not (`force-persist`, `option persist`).
     pub force: bool,
     /// Fail instead of selecting another server if that server's queue is full.
-    pub stays: bool,
+    pub is_strict: bool,
     /// A server that has just failed. It is selected only if there is no other.
     pub avoid: Option<usize>,
     /// `set-priority-class`: lower goes first.
@@ -162,7 +162,7 @@ pub struct SelectionCriteria {
 pub enum Assignment {
     /// A slot of this server.
     Server(usize),
-    /// The request is queued until [`super::Pool::give_back`] or [`super::Pool::next`] returns its ticket.
+    /// The request is queued until [`super::Pool::release`] or [`super::Pool::next`] returns its ticket.
     Wait(Ticket),
     Unavailable(Unavailable),
 }

@@ -78,12 +78,12 @@ pub struct Row {
     pub uses: u32,
     /// Its remaining lifetime. `None`: it never expires.
     pub expires: Option<Duration>,
-    pub values: Vec<Shown>,
+    pub values: Vec<RowValue>,
 }
 
 /// One value of a [`Row`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct RowValue {
     pub data: Data,
     /// The index within an array.
     pub index: u32,
@@ -322,7 +322,7 @@ impl Table {
                     _ => None,
                 };
                 let value = value.read(period, now) * self.unit(data);
-                values.push(Shown { data, index, period, value, name });
+                values.push(RowValue { data, index, period, value, name });
             }
         }
         let left = if entry.is_overdue { Duration::ZERO } else { entry.expires.since(now) };
@@ -533,7 +533,7 @@ impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let expires = self.expires.map_or(0, |left| left.as_millis());
         write!(f, "key={} use={} exp={expires} shard=0", self.key, self.uses)?;
-        for Shown { data, index, period, value, name } in &self.values {
+        for RowValue { data, index, period, value, name } in &self.values {
             write!(f, " {}", data.word())?;
             match (data.is_array(), data.is_rate()) {
                 (true, true) => write!(f, "({index},{})", period.as_millis())?,

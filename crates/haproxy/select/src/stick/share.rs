@@ -126,7 +126,7 @@ impl Table {
 
     /// The next entries of a full dump, at most `max`; empty at the end. The dump may miss concurrent changes, which
     /// [`Self::changes`] returns after the range that [`Self::reserve_numbers`] reserved.
-    pub fn copies(&self, cursor: &mut DumpCursor, max: usize, now: Time) -> Vec<Changed> {
+    pub fn dump(&self, cursor: &mut DumpCursor, max: usize, now: Time) -> Vec<Changed> {
         let mut found = Vec::new();
         while found.len() < max
             && let Some(shard) = self.shards.get(cursor.shard)
@@ -170,7 +170,7 @@ impl Table {
             let Some((slot, _)) = self.locate(data, index) else { continue };
             match (&mut entry.values[slot], value) {
                 (Value::Number(number), Datum::Number(value)) => *number = value,
-                (Value::Rate(rate), Datum::Rate(parts)) => rate.follow(parts, now),
+                (Value::Rate(rate), Datum::Rate(parts)) => rate.set_parts(parts, now),
                 // A peer that has only counted a client must not erase its server.
                 (Value::Name(name), Datum::Name(Some(value))) => *name = Some(value),
                 _ => {}

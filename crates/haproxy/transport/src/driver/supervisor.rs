@@ -94,7 +94,7 @@ impl Supervisor {
         let Some(ping) = &mut self.idle_ping else { return true };
         let is_used = shared.is_used();
         let Codec::Http2(connection) = &mut shared.connection else { return true };
-        if is_used || connection.is_parting() || !connection.is_open() {
+        if is_used || connection.is_draining() || !connection.is_open() {
             ping.due = None;
             return true;
         }

@@ -106,8 +106,8 @@ impl Codec {
     /// How many bytes of data a sender that has `length` of them may send now. `None`: the peer wants no more.
     pub(super) fn room(&mut self, id: u32, length: usize) -> Option<usize> {
         match self {
-            Self::Http2(it) => it.room_for(id, length),
-            Self::FastCgi(it, _) => it.room(id),
+            Self::Http2(it) => it.send_capacity_for(id, length),
+            Self::FastCgi(it, _) => it.send_capacity(id),
             #[cfg(feature = "http3")]
             Self::Http3(it) => it.room(id),
         }
@@ -132,7 +132,7 @@ impl Codec {
     /// Records that the peer has closed its connection.
     pub(crate) fn hang_up(&mut self) {
         match self {
-            Self::Http2(it) => it.hang_up(),
+            Self::Http2(it) => it.handle_eof(),
             Self::FastCgi(it, _) => it.end(),
             #[cfg(feature = "http3")]
             Self::Http3(it) => it.end(Reason::NoError),
@@ -141,7 +141,7 @@ impl Codec {
 
     /// Whether the peer has closed its direction. It may still read.
     pub(crate) fn is_read_closed(&self) -> bool {
-        matches!(self, Self::Http2(it) if it.is_silent())
+        matches!(self, Self::Http2(it) if it.has_received_eof())
     }
 
     /// Whether the peer has closed its direction, and this stream has no window left.
@@ -151,7 +151,7 @@ impl Codec {
 
     /// Whether the client has received all its responses and wants no more.
     pub(crate) fn is_left(&self) -> bool {
-        matches!(self, Self::Http2(it) if it.is_left())
+        matches!(self, Self::Http2(it) if it.is_peer_done())
     }
 
     /// Whether the stream was reset.
@@ -218,7 +218,7 @@ impl Codec {
     /// Resets the count of frames that make no progress.
     pub(crate) fn reset_flood_count(&mut self) {
         match self {
-            Self::Http2(it) => it.calm_down(),
+            Self::Http2(it) => it.reset_flood_score(),
             Self::FastCgi(..) => {}
             #[cfg(feature = "http3")]
             Self::Http3(it) => it.reset_flood_count(),
@@ -248,7 +248,7 @@ impl Codec {
     /// Adds what has happened since the last call to the statistics.
     pub(crate) fn record(&mut self, recorder: &mut Recorder) {
         match self {
-            Self::Http2(it) => recorder.add_tally(it.take_tally()),
+            Self::Http2(it) => recorder.add_tally(it.take_counters()),
             Self::FastCgi(..) => {}
             #[cfg(feature = "http3")]
             Self::Http3(it) => it.record(recorder),
@@ -261,7 +261,7 @@ impl Codec {
         let streams = self.streams() as u32;
         let (id, reset_code, max_streams) = match self {
             Self::Http2(it) => (id.into(), it.reset_code(id).map(u64::from), it.max_streams()),
-            Self::FastCgi(it, _) => (id.into(), None, streams + it.room_for_streams() as u32),
+            Self::FastCgi(it, _) => (id.into(), None, streams + it.available_streams() as u32),
             #[cfg(feature = "http3")]
             Self::Http3(it) => {
                 (u64::from(id.saturating_sub(1)) * 4, it.reset_code(id), it.max_streams())
@@ -272,7 +272,7 @@ impl Codec {
 
     /// Whether a stream can become a tunnel.
     pub(super) fn supports_tunnels(&self) -> bool {
-        matches!(self, Self::Http2(it) if it.tunnels())
+        matches!(self, Self::Http2(it) if it.supports_extended_connect())
     }
 
     /// Ends the connection. Nothing is sent after the pending output.

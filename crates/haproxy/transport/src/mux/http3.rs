@@ -11,8 +11,8 @@ use std::task::Context;
 use bytes::Bytes;
 use http::Head;
 use http::h1::Parsed;
-use http::h2::{Pace, Read, Reason, Settings, WAITED};
-use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
+use http::h2::{ResetAllowance, Read, Reason, Settings, CANCEL_GRACE_MS};
+use http::h3::{self, Code, Failure, Peer, Reader, Request, PeerState};
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
@@ -78,7 +78,7 @@ impl Exchange {
 pub struct Client {
     connection: Connection,
     reader: Reader,
-    seen: Seen,
+    seen: PeerState,
     exchanges: Vec<Exchange>,
     unwanted: Unwanted,
     /// The client's unidirectional streams.
@@ -98,7 +98,7 @@ pub struct Client {
     /// There may be output to send.
     wants_write: bool,
     flood_count: u32,
-    pace: Pace,
+    pace: ResetAllowance,
     /// The number of `STREAM` frames sent, at the last check.
     frames_sent: u64,
     /// See [`Self::take_malformed`].
@@ -125,7 +125,7 @@ impl Client {
         Self {
             connection,
             reader: Reader::new(settings.head),
-            seen: Seen::default(),
+            seen: PeerState::default(),
             exchanges: Vec::new(),
             unwanted: Unwanted::default(),
             peers: Vec::new(),
@@ -140,7 +140,7 @@ impl Client {
             ended: false,
             wants_write: true,
             flood_count: 0,
-            pace: Pace::since(clock::now_with_suspended()),
+            pace: ResetAllowance::since(clock::now_with_suspended()),
             frames_sent: 0,
             malformed: 0,
             glitches: 0,
@@ -175,15 +175,15 @@ impl Client {
         // Before the responses, which would leave the control stream no room.
         self.control.flush(&mut self.connection.inner);
         self.flush_writable();
-        self.flood_count += std::mem::take(&mut self.reader.nuisance);
-        self.flood_count += std::mem::take(&mut self.seen.nuisance);
+        self.flood_count += std::mem::take(&mut self.reader.flood_score);
+        self.flood_count += std::mem::take(&mut self.seen.flood_score);
         if self.flood_count > FLOOD_LIMIT {
             self.fail(Code::ExcessiveLoad);
         } else if self.flood_count > FLOOD_LIMIT / 2 {
             // A legitimate client continues on a new connection, and its current requests finish on this one.
             self.shut_down();
         }
-        if self.seen.leaving && self.is_quiet() {
+        if self.seen.goaway_received && self.is_quiet() {
             self.fail(Code::NoError);
         }
         if !self.has_request() {
@@ -421,7 +421,7 @@ impl Client {
                         reset: false,
                         stop_code: None,
                         is_released: false,
-                        due: clock::now() + WAITED,
+                        due: clock::now() + CANCEL_GRACE_MS,
                         old: false,
                     });
                     self.read_request(self.exchanges.len() - 1);
@@ -527,7 +527,7 @@ impl Client {
         if !exchange.reset {
             self.flood_count = match clock::now() < exchange.due {
                 // The client may have a short deadline and a slow server. That does not excuse a stream without a head.
-                true if exchange.has_head && self.pace.excuses(clock::now_with_suspended()) => {
+                true if exchange.has_head && self.pace.try_consume(clock::now_with_suspended()) => {
                     self.flood_count
                 }
                 true => self.flood_count + RESET_COST,
@@ -568,7 +568,7 @@ impl Client {
             let read = match chunks.next(CHUNK_SIZE) {
                 Ok(Some(chunk)) => exchange.request.receive(&chunk.bytes, reader),
                 Ok(None) => break exchange.request.end(reader),
-                Err(ReadError::Blocked) => break exchange.request.settle(reader),
+                Err(ReadError::Blocked) => break exchange.request.decode_head(reader),
                 Err(ReadError::Reset(_)) => {
                     gone = true;
                     break Ok(());
@@ -678,9 +678,9 @@ impl Client {
                 Read::Reset
             }
             // A server must not mistake a truncated body for a complete one.
-            0 if exchange.is_truncated => Read::Nothing,
+            0 if exchange.is_truncated => Read::Pending,
             0 if exchange.request.has_ended() => Read::End,
-            0 => Read::Nothing,
+            0 => Read::Pending,
             _ => Read::Data(exchange.request.read(room)),
         }
     }

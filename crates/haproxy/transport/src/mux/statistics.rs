@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use http::h2::Tally;
+use http::h2::FrameCounters;
 
 /// One counter or gauge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl Recorder {
         }
     }
 
-    pub(crate) fn add_tally(&self, tally: Tally) {
+    pub(crate) fn add_tally(&self, tally: FrameCounters) {
         for (statistic, count) in [
             (Statistic::H2Streams, tally.streams),
             (Statistic::H2Headers, tally.headers),

@@ -230,7 +230,7 @@ impl Stream {
     /// would do so again.
     pub fn is_turned_away(&self) -> bool {
         self.id > 1
-            && matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.is_turned_away(self.id))
+            && matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.is_refused_by_goaway(self.id))
     }
 
     /// Whether its server [has failed to process it](http::h2::Connection::has_failed).
@@ -259,7 +259,7 @@ impl Stream {
     /// Whether an HTTP/2 server may still send on the stream.
     pub fn is_unended(&self) -> bool {
         let Codec::Http2(connection) = &mut lock(&self.shared).connection else { return false };
-        connection.read(self.id, &mut []) == Read::Nothing
+        connection.read(self.id, &mut []) == Read::Pending
     }
 
     /// Waits until [`Self::is_unended`] is false.
@@ -320,7 +320,7 @@ impl Stream {
     /// Makes the response to `HEAD` last until the server ends its stream. Until then the server is still busy with the
     /// request, and its slot must not be reused.
     pub(crate) fn await_end(&mut self, parsed: &mut Parsed) {
-        let has_ended = lock(&self.shared).connection.read(self.id, &mut []) != Read::Nothing;
+        let has_ended = lock(&self.shared).connection.read(self.id, &mut []) != Read::Pending;
         if parsed.framing == Framing::None && !has_ended {
             parsed.framing = Framing::Chunked;
             self.read_mode = ReadMode::Chunked;
@@ -408,8 +408,8 @@ impl Stream {
     /// Whether the response is malformed.
     pub fn is_broken(&self) -> bool {
         match &mut lock(&self.shared).connection {
-            Codec::Http2(connection) => connection.is_broken(self.id),
-            Codec::FastCgi(connection, _) => connection.is_broken(self.id),
+            Codec::Http2(connection) => connection.is_malformed(self.id),
+            Codec::FastCgi(connection, _) => connection.is_malformed(self.id),
             #[cfg(feature = "http3")]
             Codec::Http3(_) => false,
         }
@@ -455,7 +455,7 @@ impl Stream {
                 // Without room, only the lines between chunks are consumed.
                 let line = || input.iter().position(|&byte| byte == b'\n').map_or(1, |at| at + 1);
                 let limit = match room {
-                    0 if outgoing.plain() > 0 => break,
+                    0 if outgoing.spliceable_len() > 0 => break,
                     0 => line(),
                     room => room,
                 };
@@ -464,7 +464,7 @@ impl Stream {
                 if !piece.data.is_empty() && !shared.is_backed_up() {
                     shared.last_progress = clock::now();
                 }
-                match &piece.instead {
+                match &piece.replacement {
                     Some(trailers) if outgoing.is_done() && trailers.len() > 2 => {
                         shared.connection.send_trailers(*id, trailers);
                     }
@@ -542,17 +542,17 @@ impl Stream {
             }
             Read::Reset => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
             // A server that closes its connection before the end of the stream has truncated the response.
-            Read::Gone if self.first_unanswered.is_some() => {
+            Read::Disconnected if self.first_unanswered.is_some() => {
                 Poll::Ready(Err(ErrorKind::UnexpectedEof.into()))
             }
-            Read::Gone => Poll::Ready(Ok(())),
+            Read::Disconnected => Poll::Ready(Ok(())),
             Read::End
                 if self.read_mode == ReadMode::Tunnel || shared.connection.is_read_closed() =>
             {
                 Poll::Ready(Ok(()))
             }
             // A peer that has finished sending still reads.
-            Read::End | Read::Nothing => {
+            Read::End | Read::Pending => {
                 wait(&mut shared, self.id, context);
                 Poll::Pending
             }
@@ -666,7 +666,7 @@ impl Drop for Stream {
         let is_dead =
             |since: Millis| since.max(shared.last_received) + UNRESPONSIVE_AFTER <= clock::now();
         if self.first_unanswered.is_some_and(is_dead)
-            && shared.connection.read(self.id, &mut []) == Read::Nothing
+            && shared.connection.read(self.id, &mut []) == Read::Pending
         {
             shared.connection.shut_down();
         }

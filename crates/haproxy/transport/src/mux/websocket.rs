@@ -14,7 +14,7 @@ fn is_websocket(request: &Head) -> bool {
 
 /// Removes the placeholder for a missing key, which rules and servers must not see.
 pub fn remove_placeholder(request: &mut Head) {
-    if request.get(b"sec-websocket-key") == Some(http::h2::NO_KEY) {
+    if request.get(b"sec-websocket-key") == Some(http::h2::PLACEHOLDER_KEY) {
         request.remove(b"sec-websocket-key");
     }
 }
@@ -44,13 +44,13 @@ pub fn add_accept(response: &mut Head, key: &Key) {
 
 /// A new key.
 pub fn key() -> Vec<u8> {
-    sample::in_base64(&fastrand::u128(..).to_be_bytes())
+    sample::encode_base64(&fastrand::u128(..).to_be_bytes())
 }
 
 /// The `Sec-WebSocket-Accept` value for a key.
 pub fn accept_value(key: &[u8]) -> Vec<u8> {
     let salted = [key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat();
-    sample::in_base64(&sample::sha1(&salted))
+    sample::encode_base64(&sample::sha1(&salted))
 }
 
 #[cfg(test)]

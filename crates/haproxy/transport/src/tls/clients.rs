@@ -6,7 +6,7 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use sample::inputs::{Authorities, Verified};
+use sample::inputs::{CaVerifier, Verified};
 use x509::Purpose;
 use x509::verify::{ChainVerifier, VerifyError, error, handshake, root_store};
 
@@ -90,14 +90,14 @@ fn summarize(errors: &[VerifyError]) -> Verified {
     let last = forged.clone().next().or(errors.last());
     Verified {
         own: number(ranked.clone().find(|it| it.depth == 0)),
-        authority: number(above),
+        ca: number(above),
         depth: above.map_or(0, |it| u8::try_from(it.depth).unwrap_or(u8::MAX)),
         last: number(last),
-        is_last_above: last.is_some_and(|it| it.depth > 0),
+        is_last_from_ca: last.is_some_and(|it| it.depth > 0),
     }
 }
 
-impl Authorities for ClientVerifier {
+impl CaVerifier for ClientVerifier {
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>> {
         self.chain_verifier.root(chain, Purpose::Client, UnixTime::now())
     }

@@ -66,7 +66,7 @@ pub(super) fn raw_name(socket: &Socket) -> Option<String> {
 
 /// Hides the SNI in the `fresh` bytes, which begin at `start` in all that the client has `sent`.
 fn hide(sent: &[u8], start: usize, fresh: &mut [u8]) {
-    for offset in ClientHello::places_of_kind(sent, NAME) {
+    for offset in ClientHello::extension_offsets(sent, NAME) {
         if let Some(kind) = offset.checked_sub(start).and_then(|at| fresh.get_mut(at)) {
             *kind = HIDDEN;
         }
@@ -86,7 +86,7 @@ fn is_hidden() -> bool {
 pub(super) fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut messages = Cow::Borrowed(messages);
     if is_hidden()
-        && let Some(offset) = ClientHello::place_of_kind(&messages, HIDDEN)
+        && let Some(offset) = ClientHello::extension_offset(&messages, HIDDEN)
     {
         messages.to_mut()[offset] = NAME;
     }

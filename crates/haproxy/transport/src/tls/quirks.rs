@@ -25,7 +25,7 @@ impl Quirks {
         Self {
             has_early_data: early::is_announced(&hello),
             may_fail_on_ticket: hello.lacks_session_id(),
-            longest_record: hello.longest_record(),
+            longest_record: hello.max_record_size(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proxy_io::socket::Socket;
 use rustls::pki_types::CertificateDer;
 use rustls::{ProtocolVersion, ServerConfig, ServerConnection};
-use sample::handshake::{ClientHello, in_own_records};
+use sample::handshake::{ClientHello, split_into_records};
 use sample::inputs::{Tls, Verified};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::StartHandshake;
@@ -63,7 +63,7 @@ fn take_server_flight(session: &mut ServerConnection, longest: u16) -> Option<Ve
     }
     let mut flight = Vec::<u8>::new();
     while session.write_tls(&mut flight).is_ok_and(|written| written > 0) {}
-    Some(in_own_records(&flight, longest))
+    Some(split_into_records(&flight, longest))
 }
 
 /// Responds to the hello and completes the handshake. `known` gets the negotiated parameters, and any refused

@@ -29,7 +29,7 @@ impl KeyLog for Secrets {
 pub(super) fn offer(capture: &Capture, limit: usize) -> Option<Box<Offer>> {
     let mut hello = ClientHello::read(&capture.read).filter(|_| limit > 0)?;
     let digest = xxh64(&hello.ciphers, 0);
-    hello.cut(limit);
+    hello.truncate(limit);
     Some(Box::new(Offer { hello, digest }))
 }
 

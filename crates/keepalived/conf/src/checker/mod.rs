@@ -271,7 +271,7 @@ impl Context<'_> {
         for item in block.items().iter().filter(|item| &*item.keyword == "bindto") {
             Language::NoEffect
                 .warning("`bindto` has no effect in a PING_CHECK, as in Keepalived")
-                .unnoticed()
+                .unreported()
                 .at(item.keyword.span, "the kernel chooses the source address")
                 .report_to(self);
         }

@@ -104,7 +104,7 @@ impl Context<'_> {
             .at(block.keyword.span, "any length is accepted")
             .help("`require_reply XX` is a pattern that every reply matches");
         // Keepalived warns only if the minimum exceeds the maximum.
-        if crossed { diagnostic } else { diagnostic.unnoticed() }.report_to(self);
+        if crossed { diagnostic } else { diagnostic.unreported() }.report_to(self);
     }
 
     /// Parses groups of hexadecimal digits. In a group of odd length the last digit is a byte of its own: `f` is 0f,

@@ -131,7 +131,7 @@ impl Context<'_> {
                     regex.min_offset
                 ))
                 .at(option.unwrap_or(block.keyword.span), "both offsets are ignored")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
             (regex.min_offset, regex.max_offset) = (0, None);
         }
@@ -150,7 +150,7 @@ impl Context<'_> {
                 .warning("the `regex` also matches the status line `200 OK`")
                 .at(block.keyword.span, "matches regardless of the response body")
                 .help("match a longer part of the body, or check its `digest`")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
         page.negate &= text.is_some();
@@ -177,7 +177,7 @@ impl Context<'_> {
                 .error("`regex` takes one word")
                 .at(words.last().map_or(written.span, |last| written.span.to(last.span)), "ignored")
                 .help("quote an expression that contains spaces")
-                .unnoticed(),
+                .unreported(),
             Err(quote) => Language::BadSyntax
                 .error("a quote in the expression is never closed")
                 .at(quote, "opened here; the expression is ignored"),
@@ -198,7 +198,7 @@ impl Context<'_> {
                     ))
                     .at(written.span, "a backslash escapes the next character")
                     .help(format!("write `\\\\{escaped}` for `\\{escaped}`"))
-                    .unnoticed()
+                    .unreported()
                     .report_to(self);
             }
         }

@@ -129,9 +129,9 @@ pub trait Environment {
 
 /// An environment without host information, for the files of another machine.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Elsewhere;
+pub struct NoEnvironment;
 
-impl Environment for Elsewhere {}
+impl Environment for NoEnvironment {}
 
 /// The input of the checks.
 pub(crate) struct Subject<'a> {

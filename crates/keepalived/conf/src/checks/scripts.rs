@@ -138,7 +138,7 @@ fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics
             .warning("this command gets different arguments than in Keepalived 2.3")
             .at(command.span, "backslashes are resolved twice, as in 2.2.7; 2.3 resolves them once")
             .help("put the command into a script file, which works the same in all versions")
-            .unnoticed()
+            .unreported()
             .report_to(found);
     }
 }

@@ -179,7 +179,7 @@ fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     let Some(span) = first.origin("strict_mode").span() else { return };
     let names: Vec<String> = affected.iter().take(3).map(|i| format!("`{}`", i.name)).collect();
     let more = if affected.len() > 3 { " and others" } else { "" };
-    let mut diagnostic = Setup::StrictSurprise
+    let mut diagnostic = Setup::StrictDropsTraffic
         .warning(format!("the addresses of {}{more} will not respond", names.join(", ")))
         .at(span, "strict mode drops traffic to them, including ping");
     if let Some(vip) = first.vips.first() {

@@ -37,7 +37,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     for (keyword, file) in [("smtp_ca", &global.mail.ca), ("webhook_ca", &global.webhooks.ca)] {
         if let Some(failure) = file.as_deref().and_then(|file| ca_file(subject, file)) {
             let message = format!("`{keyword}` cannot be used: {failure}");
-            let finding = Balancing::CaFile.warning(message).unnoticed();
+            let finding = Balancing::CaFile.warning(message).unreported();
             found.push(at_file(finding, subject, &[keyword], &failure));
         }
     }

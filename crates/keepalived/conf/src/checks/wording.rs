@@ -1,6 +1,6 @@
 //! Checks for suspicious text: placeholders, look-alike letters, stray punctuation and joined lines.
 
-use findings::meant::ascii_twin;
+use findings::meant::replace_homoglyphs;
 
 use super::Subject;
 use crate::diagnostic::{Diagnostics, IntoDiagnostic, Wording};
@@ -209,7 +209,7 @@ fn non_ascii(word: &Token, found: &mut Diagnostics) {
             .report_to(found);
         return;
     }
-    let twin = ascii_twin(word);
+    let twin = replace_homoglyphs(word);
     if twin.is_ascii() && word.chars().any(|c| c.is_ascii_alphabetic()) {
         Wording::Homoglyph
             .warning(format!("`{}` contains non-Latin letters", word.as_str()))

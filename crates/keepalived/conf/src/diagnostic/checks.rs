@@ -119,7 +119,7 @@ findings::family! {
             "The file contains a password, and every user on this machine can read it.";
         WeakPassword = "SF0904" "weak-password":
             "This password is a well-known example from tutorials. A password only separates groups that accidentally share a router id on one network. It gives no security, because PASS is sent in clear text.";
-        StrictSurprise = "SF0905" "strict-drops-traffic":
+        StrictDropsTraffic = "SF0905" "strict-drops-traffic":
             "vrrp_strict turns accept mode off on every node that does not own the addresses, and a firewall rule drops traffic to them: the VIP does not respond to ping or TCP. Keepalived's example configuration contains vrrp_strict, so it is often copied by accident. Remove vrrp_strict, or set `accept` with version 3.";
         NothingToRun = "SF0906" "nothing-to-run":
             "The configuration defines no virtual router, no virtual server and no BFD session, so the daemon has nothing to do.";

@@ -68,7 +68,7 @@ fn finding(severity: Severity, code: Code, message: String) -> Diagnostic {
     match code {
         Code::Syntax(_) | Code::Preprocess(_) | Code::Language(_) => finding,
         // Keepalived has no cross-line checks, so it does not report these.
-        _ => finding.unnoticed(),
+        _ => finding.unreported(),
     }
 }
 

@@ -68,7 +68,7 @@ impl Role {
 
 /// The support status of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum KeywordStatus {
     Current,
     /// Another name for this keyword. Keepalived accepts it without a warning.
     Alias(&'static str),
@@ -82,7 +82,7 @@ pub enum Standing {
 }
 
 /// The value of [`Keyword::since`] for Standfast extensions.
-pub const OURS: &str = "Standfast only";
+pub const STANDFAST_ONLY: &str = "Standfast only";
 
 /// The argument of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,9 +187,9 @@ pub struct Keyword {
     pub role: Role,
     /// A one-line description.
     pub doc: &'static str,
-    /// First version of Keepalived that has it, if later than 2.2.7; [`OURS`]; else empty.
+    /// First version of Keepalived that has it, if later than 2.2.7; [`STANDFAST_ONLY`]; else empty.
     pub since: &'static str,
-    pub standing: Standing,
+    pub status: KeywordStatus,
     /// A missing argument is not fatal: Keepalived warns and continues.
     pub lenient: bool,
     pub(crate) aliases: &'static [&'static str],
@@ -223,7 +223,7 @@ impl Keyword {
             role,
             doc,
             since: "",
-            standing: Standing::Current,
+            status: KeywordStatus::Current,
             lenient: false,
             aliases: &[],
             old_names: &[],
@@ -244,7 +244,7 @@ impl Keyword {
 
     /// Marks a Standfast extension, which Keepalived ignores with a warning.
     pub const fn ours(mut self) -> Self {
-        self.since = OURS;
+        self.since = STANDFAST_ONLY;
         self
     }
 
@@ -268,27 +268,27 @@ impl Keyword {
 
     /// One copy of the keyword for each alias and former name.
     fn aliases_and_old_names(&self) -> impl Iterator<Item = Self> {
-        let aliases = self.aliases.iter().map(|name| (name, Standing::Alias(self.name)));
-        let old_names = self.old_names.iter().map(|name| (name, Standing::Deprecated(self.name)));
-        aliases.chain(old_names).map(|(name, standing)| Self { name, standing, ..*self })
+        let aliases = self.aliases.iter().map(|name| (name, KeywordStatus::Alias(self.name)));
+        let old_names = self.old_names.iter().map(|name| (name, KeywordStatus::Deprecated(self.name)));
+        aliases.chain(old_names).map(|(name, standing)| Self { name, status: standing, ..*self })
     }
 
     /// Deprecated in favour of `instead`.
     pub const fn deprecated(mut self, instead: &'static str) -> Self {
-        self.standing = Standing::Deprecated(instead);
+        self.status = KeywordStatus::Deprecated(instead);
         self
     }
 
     /// Marks the keyword as having no effect.
     pub const fn ignored(mut self, why: &'static str) -> Self {
-        self.standing = Standing::Ignored(why);
+        self.status = KeywordStatus::Ignored(why);
         self.role = Role::Unused;
         self
     }
 
     /// Marks the keyword as removed from Keepalived.
     pub(crate) const fn obsolete(mut self, advice: &'static str) -> Self {
-        self.standing = Standing::Obsolete(advice);
+        self.status = KeywordStatus::Obsolete(advice);
         self.role = Role::Unused;
         self
     }
@@ -351,8 +351,8 @@ impl Keyword {
 
     /// The canonical name: for an alias, the name of the keyword that it refers to.
     pub(crate) const fn setting(&self) -> &'static str {
-        match self.standing {
-            Standing::Alias(of) => of,
+        match self.status {
+            KeywordStatus::Alias(of) => of,
             _ => self.name,
         }
     }

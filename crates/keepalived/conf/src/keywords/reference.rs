@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Block, Content, Keyword, Standing, blocks};
+use super::{Block, Content, Keyword, KeywordStatus, blocks};
 
 /// Returns the content of docs/keywords.md.
 pub fn reference_page() -> String {
@@ -44,28 +44,28 @@ fn row(page: &mut String, keyword: &Keyword) {
         let _ = write!(argument, " {range}");
     }
     let mut doc = keyword.doc.to_owned();
-    match keyword.standing {
-        Standing::Current => {}
-        Standing::Alias(of) => {
+    match keyword.status {
+        KeywordStatus::Current => {}
+        KeywordStatus::Alias(of) => {
             let _ = write!(doc, " (Alias of `{of}`.)");
         }
-        Standing::Deprecated(instead) => {
+        KeywordStatus::Deprecated(instead) => {
             let _ = write!(doc, " *Deprecated*: use {instead}.");
         }
-        Standing::Ignored(why) => {
+        KeywordStatus::Ignored(why) => {
             let _ = write!(doc, " *No effect*: {why}.");
         }
-        Standing::Obsolete(advice) => {
+        KeywordStatus::Obsolete(advice) => {
             let _ = write!(doc, " *Obsolete*, no effect: {advice}.");
         }
     }
-    if keyword.since == super::OURS {
+    if keyword.since == super::STANDFAST_ONLY {
         doc.push_str(" Standfast only.");
     } else if !keyword.since.is_empty() {
         let _ = write!(doc, " Since {}.", keyword.since);
     }
-    let role = match keyword.standing {
-        Standing::Ignored(_) | Standing::Obsolete(_) => "–",
+    let role = match keyword.status {
+        KeywordStatus::Ignored(_) | KeywordStatus::Obsolete(_) => "–",
         _ => keyword.role.word(),
     };
     let _ = writeln!(

@@ -1,6 +1,6 @@
 //! "Did you mean" suggestions for unknown keywords.
 
-use findings::meant::{Guess, ascii_twin, guess};
+use findings::meant::{Guess, replace_homoglyphs, guess};
 
 use super::{Block, BlockId, block, blocks_with};
 
@@ -51,7 +51,7 @@ const FOREIGN: &[(&str, &str)] = &[
 pub fn suggest(at: BlockId, word: &str) -> Option<Suggestion> {
     let block = block(at);
     if !word.is_ascii()
-        && let Some(keyword) = block.find(&ascii_twin(word))
+        && let Some(keyword) = block.find(&replace_homoglyphs(word))
     {
         return Some(Suggestion::Homoglyph(keyword.name));
     }

@@ -61,7 +61,7 @@ impl Context<'_> {
         };
         Language::PasswordTruncated
             .warning("outside double quotes, `auth_pass` ends before a comment character")
-            .unnoticed()
+            .unreported()
             .at(token.span, "truncated there, as in Keepalived")
             .help("to use all of it, put it in double quotes, without backslashes, on every node")
             .report_to(self);

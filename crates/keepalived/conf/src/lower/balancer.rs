@@ -173,7 +173,7 @@ impl Context<'_> {
                 let reported = std::mem::replace(&mut self.diagnostics, before).into_vec();
                 let later = self.names.is_defined_anywhere(Kind::Group, name);
                 if found.is_none() && !later {
-                    self.diagnostics.extend(reported.into_iter().map(Diagnostic::unnoticed));
+                    self.diagnostics.extend(reported.into_iter().map(Diagnostic::unreported));
                     return None;
                 }
                 Some(Service::Group(Name::new(&**name, name.span)))
@@ -199,7 +199,7 @@ impl Context<'_> {
             Language::ExtraWords
                 .warning("an address and a port are enough")
                 .at(extra.span, "ignored")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
         Some(SocketAddr::new(ip, port))
@@ -280,7 +280,7 @@ impl Context<'_> {
             Language::BadAddress
                 .error(format!("`{}` is neither a mask nor a prefix length", &**token))
                 .at(token.span, "ignored")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
         prefix
@@ -432,7 +432,7 @@ impl Context<'_> {
         // The number of servers behind a DNS name is not known yet.
         let named = vs.real_servers.iter().any(|server| server.address().is_none());
         let weights = vs.real_servers.iter().flat_map(|server| {
-            server.further_weights().iter().copied().chain([server.weight.unwrap_or(1)])
+            server.other_weights().iter().copied().chain([server.weight.unwrap_or(1)])
         });
         let total = if named { u32::MAX } else { weights.fold(0, u32::saturating_add) };
         let title = Title(&vs.service);

@@ -98,7 +98,7 @@ impl Context<'_> {
             Some(span) => {
                 Language::Conflict
                     .warning("VRRP version 2 does not support IPv6")
-                    .unnoticed()
+                    .unreported()
                     .at(span, "sent in Keepalived's non-standard format")
                     .help("other routers do not support it; write `version 3` on all nodes")
                     .also(because, "IPv6")

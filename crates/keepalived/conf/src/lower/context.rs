@@ -160,7 +160,7 @@ impl<'a> Context<'a> {
         let diagnostic = match is_harmless {
             true => Language::BadNumber.warning(message).suggest(token.span, number),
             // `10,5` may be a fraction.
-            false => Language::BadNumber.error(message).suggest(token.span, number).unsure(),
+            false => Language::BadNumber.error(message).suggest(token.span, number).needs_review(),
         };
         diagnostic.at(token.span, format!("{number} is used")).report_to(self);
         Cow::Owned(Token { text: number.into(), ..*token })
@@ -238,7 +238,7 @@ impl<'a> Context<'a> {
                 .suggest(token.span, digits);
             // `10,5` may be a fraction, and `5sec` another unit.
             if rest.len() > 1 && !rest.starts_with(['#', '!']) {
-                diagnostic = diagnostic.unsure();
+                diagnostic = diagnostic.needs_review();
             }
         }
         diagnostic.report_to(self);
@@ -399,7 +399,7 @@ impl<'a> Context<'a> {
             .warning(format!("`{what}` takes an address, not {surplus}"))
             .at(token.span, format!("only {ip} is used"))
             .suggest(token.span, ip.to_string())
-            .unnoticed()
+            .unreported()
             .report_to(self);
         Some(ip)
     }

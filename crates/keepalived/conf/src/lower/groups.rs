@@ -167,7 +167,7 @@ impl Context<'_> {
             diagnostic = diagnostic
                 .help(format!("did you mean `{similar}`?"))
                 .suggest(member.span, similar)
-                .unsure();
+                .needs_review();
         }
         diagnostic.report_to(self);
         false
@@ -212,7 +212,7 @@ impl Context<'_> {
                 .at(because, "priority 255")
                 .also(other.span_of("priority"), "not 255")
                 .help("give all members priority 255, or none")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
     }
@@ -255,7 +255,7 @@ impl Context<'_> {
             diagnostic = diagnostic
                 .help(format!("did you mean `{similar}`?"))
                 .suggest(wanted.span, similar)
-                .unsure();
+                .needs_review();
         }
         diagnostic.report_to(self);
         *name = None;

@@ -264,7 +264,7 @@ impl Context<'_> {
             Language::DuplicateEntry
                 .warning(format!("the peer {address} is listed twice"))
                 .at(span, "ignored")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
             return;
         }
@@ -325,7 +325,7 @@ impl Context<'_> {
                 },
                 "netlink_notify_msg" if !ipvlan => Language::NoEffect
                     .warning("`netlink_notify_msg` has no effect")
-                    .unnoticed()
+                    .unreported()
                     .at(
                         word.span,
                         "no notification is sent that the parent interface is promiscuous",

@@ -53,7 +53,7 @@ impl Context<'_> {
         debug_assert!(false, "keyword {} is declared and not read", keyword.name);
         Language::NoEffect
             .warning(format!("`{}` is not read", keyword.name))
-            .unnoticed()
+            .unreported()
             .at(item.keyword.span, "")
             .report_to(self);
     }

@@ -5,7 +5,7 @@ use findings::source::Span;
 use super::context::Context;
 use crate::diagnostic::{Class, IntoDiagnostic, Language};
 use crate::keywords::{
-    BlockId, Content, Keyword, Standing, Suggestion, Value, block, similar, suggest,
+    BlockId, Content, Keyword, KeywordStatus, Suggestion, Value, block, similar, suggest,
 };
 use crate::tree::{Item, Token};
 
@@ -20,7 +20,7 @@ impl Context<'_> {
             return None;
         };
         self.report_status(keyword, item.keyword.span);
-        if let Standing::Obsolete(_) = keyword.standing {
+        if let KeywordStatus::Obsolete(_) = keyword.status {
             return None;
         }
         if let (Value::Block(id), Some(extra)) = (keyword.value, item.args.first()) {
@@ -41,8 +41,8 @@ impl Context<'_> {
     }
 
     pub(crate) fn report_status(&mut self, keyword: &Keyword, span: Span) {
-        match keyword.standing {
-            Standing::Deprecated(instead) => {
+        match keyword.status {
+            KeywordStatus::Deprecated(instead) => {
                 let single = !instead.contains(' ');
                 let mut diagnostic = Language::Deprecated
                     .deprecated(format!("`{}` is deprecated", keyword.name))
@@ -53,17 +53,17 @@ impl Context<'_> {
                 }
                 diagnostic.report_to(self);
             }
-            Standing::Ignored(why) => Language::NoEffect
+            KeywordStatus::Ignored(why) => Language::NoEffect
                 .warning(format!("`{}` has no effect: {why}", keyword.name))
-                .unnoticed()
+                .unreported()
                 .at(span, "")
                 .report_to(self),
-            Standing::Obsolete(advice) => Language::UnknownKeyword
+            KeywordStatus::Obsolete(advice) => Language::UnknownKeyword
                 .warning(format!("`{}` is obsolete here, and has no effect", keyword.name))
                 .at(span, "ignored")
                 .help(advice)
                 .report_to(self),
-            Standing::Current | Standing::Alias(_) => {}
+            KeywordStatus::Current | KeywordStatus::Alias(_) => {}
         }
     }
 

@@ -111,7 +111,7 @@ impl<'a> Lowering<'a> {
         }
         model.global = global.finish();
         let Global { iproute_usr_dir: usr, iproute_etc_dir: etc, .. } = &model.global;
-        tables.look_in(usr.as_deref(), etc.as_deref());
+        tables.set_directories(usr.as_deref(), etc.as_deref());
         cx.script_user.clone_from(&model.global.script_user);
         let servers = blocks.iter().filter(|(_, keyword)| keyword.name == "virtual_server");
         model.virtual_servers.reserve_exact(servers.count());

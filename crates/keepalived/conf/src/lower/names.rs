@@ -40,7 +40,7 @@ impl NameKind {
 /// the built-in names.
 pub trait NameTables {
     /// Sets the configured directories of these files: `iproute_usr_dir`, `iproute_etc_dir`.
-    fn look_in(&self, _usr: Option<&Path>, _etc: Option<&Path>) {}
+    fn set_directories(&self, _usr: Option<&Path>, _etc: Option<&Path>) {}
 
     fn lookup(&self, kind: NameKind, name: &str) -> Option<u32>;
 }

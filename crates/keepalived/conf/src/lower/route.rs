@@ -133,7 +133,7 @@ impl Context<'_> {
                     "{written} is not a network address: the kernel rejects a route to it"
                 ))
                 .help(format!("write {network} for the network, or {host} for the host"))
-                .unnoticed()
+                .unreported()
         } else {
             return true;
         };
@@ -398,7 +398,7 @@ impl Context<'_> {
             .warning("route options after a `nexthop` are ignored")
             .at(word.span, "the rest of the line is ignored, as in Keepalived")
             .help("remove them, or write them before the first `nexthop`")
-            .unnoticed()
+            .unreported()
             .report_to(self);
     }
 

@@ -23,14 +23,14 @@ impl Context<'_> {
                 .error(format!("`{}` takes a command, a user and a group", keyword.name))
                 .at(extra.span, "ignored")
                 .help("put the command and its arguments in one pair of quotes")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         } else if let Some(word) = words.get(1).filter(|w| w.starts_with(['-', '/', '$', '.'])) {
             Language::ExtraWords
                 .warning(format!("`{}` is read as the user that runs the script", &**word))
                 .at(word.span, "a user?")
                 .help("put the command and its arguments in one pair of quotes")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
         self.command_words(token, user)
@@ -71,7 +71,7 @@ impl Context<'_> {
                 .warning(format!("`{}` takes one word; the others are ignored", keyword.name))
                 .at(extra.span.to(last.span), "ignored")
                 .help("put the command and its arguments in one pair of quotes")
-                .unnoticed()
+                .unreported()
                 .report_to(self);
         }
         self.command_words(token, None)
@@ -98,7 +98,7 @@ impl Context<'_> {
                 Language::BadCommand
                     .warning("the command is empty")
                     .at(token.span, "")
-                    .unnoticed()
+                    .unreported()
                     .report_to(self);
                 None
             }

@@ -21,7 +21,7 @@ impl Context<'_> {
                 Language::DuplicateEntry
                     .warning("duplicate line")
                     .at(line.line_span, "ignored")
-                    .unnoticed()
+                    .unreported()
                     .report_to(self);
                 continue;
             }
@@ -154,7 +154,7 @@ fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServe
             ))
             .at(vs.span.0, format!("its servers are {}", vs.family))
             .help("write a group and a virtual server for each family, or use `lb_kind TUN`")
-            .unnoticed()
+            .unreported()
             .report_to(cx);
     }
 }

@@ -149,7 +149,7 @@ impl Context<'_> {
                     diagnostic = diagnostic
                         .help(format!("did you mean `{name}`?"))
                         .suggest(token.span, name)
-                        .unsure();
+                        .needs_review();
                     if let Some(span) = names.anywhere.get(&(kind, name.into())) {
                         diagnostic = diagnostic.also(*span, "this one has a similar name");
                     }
@@ -185,7 +185,7 @@ impl Context<'_> {
                 Language::ExtraWords.error(message).at(words, label).report_to(self);
                 return None;
             }
-            Language::ExtraWords.warning(message).at(words, "ignored").unnoticed().report_to(self);
+            Language::ExtraWords.warning(message).at(words, "ignored").unreported().report_to(self);
         }
         if let Some(first) = self.names.defined(kind, token).map(|first| first.span) {
             self.duplicate_name(kind.keyword(), token, first);

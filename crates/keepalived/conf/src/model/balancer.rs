@@ -211,7 +211,7 @@ impl RealServer {
 
     /// See [`OtherPorts::weights`].
     #[must_use]
-    pub fn further_weights(&self) -> &[u32] {
+    pub fn other_weights(&self) -> &[u32] {
         self.other_ports.as_ref().map_or(&[], |it| &it.weights)
     }
 

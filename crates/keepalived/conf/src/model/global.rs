@@ -425,7 +425,7 @@ pub struct Snmp {
 
 impl Snmp {
     /// Whether any MIB is served.
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.vrrp || self.checker || self.rfc_v2 || self.rfc_v3
     }
 }

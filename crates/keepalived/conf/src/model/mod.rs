@@ -40,7 +40,7 @@ pub use interfaces::{GarpGroup, InterfaceDelay, Linkbeat};
 pub use journal::webhook::settings as webhook;
 pub use managed::{Address, AddressVmac, Line, Route, Rule};
 pub use netlink::Network;
-pub use outside::Outside;
+pub use outside::HostData;
 pub use setting::{Name, NotCompared, Origin, Origins};
 pub use sync_group::SyncGroup;
 pub use track::{TrackFile, TrackGroup, TrackProcess, TrackScript, Tracked, Tracks, Weight};
@@ -91,7 +91,7 @@ pub struct Model {
     pub needs_ipvs: bool,
     /// The host snapshot; empty until the supervisor has collected it.
     #[serde(skip)]
-    pub outside: Outside,
+    pub outside: HostData,
 }
 
 impl Model {

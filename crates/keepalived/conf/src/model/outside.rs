@@ -12,9 +12,9 @@ use super::Secret;
 
 /// The host snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outside {
+pub struct HostData {
     /// Files, directories and links on the way to scripts.
-    pub files: BTreeMap<PathBuf, Result<Metadata, Absence>>,
+    pub files: BTreeMap<PathBuf, Result<Metadata, MetadataError>>,
     /// Users by name or number; `None` if the user does not exist.
     pub users: BTreeMap<String, Option<UserEntry>>,
     /// Groups by name or number; `None` if the group does not exist.
@@ -37,7 +37,7 @@ pub struct Outside {
     pub revoked: BTreeSet<PathBuf>,
 }
 
-impl Outside {
+impl HostData {
     /// Whether a script does not begin with `#!`.
     #[must_use]
     pub fn is_bare_text(&self, path: &Path) -> bool {
@@ -79,7 +79,7 @@ pub struct Metadata {
     pub mode: u32,
     /// Access that a directory's ACL grants. For a file only the mode counts, as in Keepalived.
     #[serde(default)]
-    pub listed: Listed,
+    pub listed: AclEntries,
     /// The file is executable text that does not begin with `#!`.
     #[serde(default)]
     pub is_bare_text: bool,
@@ -87,14 +87,14 @@ pub struct Metadata {
 
 /// The users and groups in an access control list (`setfacl`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct AclEntries {
     pub users: Vec<u32>,
     pub groups: Vec<u32>,
 }
 
 /// The reason why a path has no metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Absence {
+pub enum MetadataError {
     Missing,
     /// The path cannot be examined, for this reason.
     Unreadable(String),

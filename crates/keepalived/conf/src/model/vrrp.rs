@@ -155,7 +155,7 @@ impl Instance {
     }
 
     /// Whether the instance has this address and is its owner (priority 255).
-    pub fn brings(&self, address: IpAddr) -> bool {
+    pub fn owns_address(&self, address: IpAddr) -> bool {
         self.is_owner() && self.all_addresses().any(|it| it.ip() == address)
     }
 }

@@ -120,7 +120,7 @@ fn missing(failed: bool, message: String) -> Diagnostic {
     if failed {
         Preprocess::IncludeMissing.error(message).class(Class::Unreadable)
     } else {
-        Preprocess::IncludeMissing.warning(message).unnoticed()
+        Preprocess::IncludeMissing.warning(message).unreported()
     }
 }
 

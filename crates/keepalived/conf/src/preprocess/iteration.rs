@@ -43,7 +43,7 @@ impl Preprocessor<'_> {
                     let names = line.span(0..end, &self.sources);
                     Preprocess::LoopValues
                         .warning("the number of values differs from the number of variables")
-                        .unnoticed()
+                        .unreported()
                         .at(span, "")
                         .also(names, text)
                         .help("missing values are empty, extra ones are ignored")
@@ -124,7 +124,7 @@ impl Preprocessor<'_> {
             }
             self.definitions.insert(name, Definition { body, at, used, variable: true });
         }
-        let trail = self.sources.add_expansion(Expander::Round(label.into()), used_at);
+        let trail = self.sources.add_expansion(Expander::Iteration(label.into()), used_at);
         self.frames.push(Frame::Lines { lines, at: 0, trail });
         true
     }

@@ -32,7 +32,7 @@ impl Preprocessor<'_> {
                     finding.help("Keepalived treats it as part of a word: fix it on all nodes");
             }
             if finding.severity == Severity::Warning {
-                finding = finding.unnoticed();
+                finding = finding.unreported();
             }
             finding.report_to(self);
         }
@@ -44,7 +44,7 @@ impl Preprocessor<'_> {
 }
 
 fn roles(words: &Words<'_>) -> Roles {
-    let (line, texts, ranges) = (words.line(), words.texts(), words.places());
+    let (line, texts, ranges) = (words.line(), words.texts(), words.ranges());
     let (mut roles, mut at) = (Roles::new(), 0);
     let mut is_keyword = true;
     while let Some(&word) = texts.get(at) {

@@ -84,7 +84,7 @@ impl Preprocessor<'_> {
             let span = Span::new(id, offset(at), offset(at + bytes::SUBSTITUTE_LENGTH));
             Syntax::NotUtf8
                 .warning("the file is not UTF-8 text")
-                .unnoticed()
+                .unreported()
                 .at(span, "first invalid byte")
                 .help("save the file as UTF-8; this changes any password that contains such bytes")
                 .report_to(self);
@@ -305,7 +305,7 @@ impl Preprocessor<'_> {
             };
             Preprocess::Backslash
                 .warning("line continuation works only within a definition")
-                .unnoticed()
+                .unreported()
                 .at(span, consequence)
                 .help("write all of it on one line")
                 .report_to(self);

@@ -71,7 +71,7 @@ pub(super) fn diagnose(
             diagnostics.push(
                 Preprocess::NotExpanded
                     .warning(format!("${name} is defined, but not expanded here"))
-                    .unnoticed()
+                    .unreported()
                     .at(*span, "no white space follows it")
                     .help(format!("write `${{{name}}}` where something else follows"))
                     .suggest(*span, format!("${{{name}}}")),
@@ -101,7 +101,7 @@ pub(super) fn diagnose(
                 .error(message)
                 .at(*span, "left unexpanded: its `}` closes the block, as in Keepalived")
         } else {
-            Preprocess::UndefinedName.warning(message).unnoticed().at(*span, "left unexpanded")
+            Preprocess::UndefinedName.warning(message).unreported().at(*span, "left unexpanded")
         };
         match (late, near) {
             (Some((_, later)), _) => {
@@ -116,7 +116,7 @@ pub(super) fn diagnose(
                     .also(definition.at, "a similar name is defined here")
                     .help(format!("did you mean `{}`?", shown.replace(&**name, other)))
                     .suggest(*span, shown.replace(&**name, other))
-                    .unsure();
+                    .needs_review();
             }
             (None, None) => {
                 diagnostic = diagnostic.help(format!("define it on a line above: `${name}=VALUE`"));

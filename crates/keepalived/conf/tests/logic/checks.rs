@@ -7,7 +7,7 @@ use findings::files::MemoryFiles;
 use findings::render::{Style, text};
 use findings::source::SourceMap;
 use keepalived_conf::checks::{
-    self, Elsewhere, Environment, Interface, Script, ScriptFinding, ScriptProblem,
+    self, NoEnvironment, Environment, Interface, Script, ScriptFinding, ScriptProblem,
 };
 use keepalived_conf::diagnostic::{Code, Diagnostic};
 use keepalived_conf::lower::{BuiltinNames, lower};
@@ -37,7 +37,7 @@ fn found_with(input: &str, environment: &dyn Environment) -> Vec<String> {
 }
 
 fn found(input: &str) -> Vec<String> {
-    found_with(input, &Elsewhere)
+    found_with(input, &NoEnvironment)
 }
 
 /// A valid instance with additional lines.
@@ -473,7 +473,7 @@ fn a_token_in_place_of_its_file_is_reported() {
 fn strict_mode_finding_mentions_related_settings() {
     let reported = |globals: &str, lines: &str| {
         let input = format!("global_defs {{\n vrrp_strict\n {globals}\n}}\n{}", instance(lines));
-        let (found, _) = check(&input, &Elsewhere);
+        let (found, _) = check(&input, &NoEnvironment);
         format!("{:?}", found.iter().find(|it| it.code.name() == "strict-drops-traffic").unwrap())
     };
     assert!(reported("vrrp_iptables", "").contains("Keepalived 1.3"));
@@ -504,7 +504,7 @@ fn weight_in_only_one_sync_group_member_is_reported() {
 #[test]
 fn weight_with_nopreempt_shows_both_lines() {
     let input = format!("{SCRIPT}{}", instance("nopreempt\n track_script {\n s\n }"));
-    let (found, sources) = check(&input, &Elsewhere);
+    let (found, sources) = check(&input, &NoEnvironment);
     let shown = text(&found[0], &sources, Style { colour: false, width: 80 });
     let lines: Vec<&str> = shown.lines().map(str::trim_end).collect();
     let expected = "\
@@ -590,7 +590,7 @@ fn addresses_that_an_older_keepalived_includes_twice_are_reported() {
             .with("/whole", instance(""));
         let loaded = load(&files, Path::new("/main"), &Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
-        let found = checks::check(&loaded.tree, &model, &loaded.sources, &Elsewhere);
+        let found = checks::check(&loaded.tree, &model, &loaded.sources, &NoEnvironment);
         let twice = found.iter().filter(|it| it.code.name() == "included-twice");
         twice.map(|it| loaded.sources.text(it.primary.as_ref().unwrap().span).to_owned()).collect()
     };

@@ -8,7 +8,7 @@ use std::path::Path;
 use findings::Severity;
 use keepalived_conf::diagnostic::{Code, Diagnostic, Language};
 use keepalived_conf::keywords::{
-    Block, BlockId, Content, Keyword, Standing, Value, block, blocks, decimal, reference_page,
+    Block, BlockId, Content, Keyword, KeywordStatus, Value, block, blocks, decimal, reference_page,
 };
 use keepalived_conf::lower::{BuiltinNames, Lowered, lower};
 use keepalived_conf::model::checker::Check;
@@ -375,10 +375,10 @@ fn every_keyword() -> impl Iterator<Item = (&'static Block, &'static Keyword)> {
 /// Whether a finding is expected even for a valid example of the keyword.
 fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
     let language = |code| d.code == Code::Language(code);
-    match keyword.standing {
-        Standing::Deprecated(_) if language(Language::Deprecated) => true,
-        Standing::Ignored(_) if language(Language::NoEffect) => true,
-        Standing::Obsolete(_) if language(Language::UnknownKeyword) => true,
+    match keyword.status {
+        KeywordStatus::Deprecated(_) if language(Language::Deprecated) => true,
+        KeywordStatus::Ignored(_) if language(Language::NoEffect) => true,
+        KeywordStatus::Obsolete(_) if language(Language::UnknownKeyword) => true,
         _ => match keyword.name {
             // These need other keywords beside them, so the finding is correct.
             "unicast_src_ip"
@@ -483,7 +483,7 @@ fn every_keyword_reaches_the_model() {
         let skip = NO_EFFECT.contains(&keyword.name) && block.id != BlockId::AddressOptions
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
             || (block.id, keyword.name) == (BlockId::RuleOptions, "type")
-            || matches!(keyword.standing, Standing::Obsolete(_))
+            || matches!(keyword.status, KeywordStatus::Obsolete(_))
             // The instance has an interface, which determines the VRF.
             || (block.id, keyword.name) == (BlockId::VrrpInstance, "vrf")
             // SNI has no effect without TLS.
@@ -530,7 +530,7 @@ fn names_are_unique_and_aliases_resolve() {
         for keyword in block.keywords() {
             assert!(seen.insert(keyword.name), "{} twice in {}", keyword.name, block.title);
             assert!(!keyword.doc.is_empty(), "{} has no doc", keyword.name);
-            if let Standing::Alias(of) = keyword.standing {
+            if let KeywordStatus::Alias(of) = keyword.status {
                 assert!(
                     block.find(of).is_some(),
                     "{} is an alias of an unknown keyword",

@@ -1,7 +1,7 @@
 //! The rendering of findings.
 
 use findings::Public;
-use findings::render::{Style, json, summary, text, whole};
+use findings::render::{Style, json, summary, text, mask_file};
 use keepalived_conf::diagnostic::{Balancing, Diagnostic, Keepalived};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, load_text};
@@ -135,7 +135,7 @@ fn comments_after_secrets_are_not_masked() {
     assert_eq!(shown("smtp_login lb1 \"x y\" # b"), "smtp_login lb1 \"* *\" # b");
     assert_eq!(shown("key 1 abc # b"), "key 1 *** # b");
     assert_eq!(shown("auth_hmac { key 1 abc } # b"), "auth_hmac { key 1 *** } # b");
-    assert_eq!(whole::<Keepalived>("@a #key 1 xy\nkey 1 file:/a"), "@a #key 1 **\nkey 1 file:/a\n");
+    assert_eq!(mask_file::<Keepalived>("@a #key 1 xy\nkey 1 file:/a"), "@a #key 1 **\nkey 1 file:/a\n");
 }
 
 fn findings_of(line: &str) -> (Vec<Diagnostic>, findings::source::SourceMap) {

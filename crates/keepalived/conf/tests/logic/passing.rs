@@ -3,7 +3,7 @@
 use keepalived_conf::Options;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::{Model, Secret};
-use keepalived_conf::passing::{Passed, Share, decode, encode, encode_anew};
+use keepalived_conf::passing::{EncodedModel, Share, decode, encode, replace_host_data};
 use proptest::prelude::*;
 
 use crate::common::{assert_round_trips, encoded};
@@ -128,7 +128,7 @@ fn host_snapshot_is_encoded_with_keys_only_for_failover() {
         [(Share::Failover, (&before[0], failover)), (Share::Balancer, (&before[1], balancer))]
     {
         let mut updated = Vec::new();
-        encode_anew(before, &whole.outside, share, &mut updated).unwrap();
+        replace_host_data(before, &whole.outside, share, &mut updated).unwrap();
         assert_eq!(updated, after);
     }
 }
@@ -141,11 +141,11 @@ fn encoding_of_virtual_servers_ignores_source_positions() {
     assert_eq!(before, after);
 
     let changed = encoded(&model(&BOTH.replace("weight 3", "weight 4")), Share::Balancer);
-    let (before, changed) = (Passed::open(&before).unwrap(), Passed::open(&changed).unwrap());
+    let (before, changed) = (EncodedModel::open(&before).unwrap(), EncodedModel::open(&changed).unwrap());
     assert_eq!(before.head, changed.head);
     assert_ne!(before.virtual_servers[0], changed.virtual_servers[0]);
     assert_eq!(before.virtual_servers[1], changed.virtual_servers[1]);
-    let weight = |passed: &Passed<'_>| {
+    let weight = |passed: &EncodedModel<'_>| {
         passed.virtual_servers[0].decode().unwrap().real_servers[0].weight.unwrap()
     };
     assert_eq!((weight(&before), weight(&changed)), (3, 4));
@@ -191,7 +191,7 @@ fn unprivileged_roles_do_not_get_the_key_password() {
         SSL_GET {\n url {\n path /\n }\n }\n }\n}\n";
     let loaded = keepalived_conf::load_text(text, &Options::default());
     let model = lower(&loaded.tree, &BuiltinNames).model;
-    for (share, has_it) in [(Share::Balancer, true), (Share::Shown, false)] {
+    for (share, has_it) in [(Share::Balancer, true), (Share::Redacted, false)] {
         let mut bytes = Vec::new();
         encode(&model, share, &mut bytes).unwrap();
         assert_eq!(bytes.windows(7).any(|it| it == b"hunter2"), has_it, "{share:?}");

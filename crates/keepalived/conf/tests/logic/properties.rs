@@ -184,7 +184,7 @@ proptest! {
         for (loaded, lowered) in &nodes {
             common::assert_round_trips(&lowered.model);
             let sources = &loaded.sources;
-            let found = checks::check(&loaded.tree, &lowered.model, sources, &checks::Elsewhere);
+            let found = checks::check(&loaded.tree, &lowered.model, sources, &checks::NoEnvironment);
             for diagnostic in found.iter().chain(&lowered.diagnostics) {
                 prop_assert!(!text(diagnostic, sources, Style::default()).is_empty());
             }

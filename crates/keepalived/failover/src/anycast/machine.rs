@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use control::snapshot::Reach;
+use control::snapshot::AnnouncementState;
 use serde::{Deserialize, Serialize};
 use vrrp::{FaultReason, Now, Time, Track, TrackerState};
 
@@ -43,7 +43,7 @@ impl Halt {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InstanceState {
     pub(crate) name: String,
-    pub(crate) state: Reach,
+    pub(crate) state: AnnouncementState,
     /// The Unix time of the last change.
     pub(crate) since: Duration,
     pub(crate) cause: String,
@@ -53,8 +53,8 @@ pub(crate) struct InstanceState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) name: String,
-    pub(crate) from: Reach,
-    pub(crate) to: Reach,
+    pub(crate) from: AnnouncementState,
+    pub(crate) to: AnnouncementState,
     pub(crate) cause: String,
 }
 
@@ -96,7 +96,7 @@ impl Machine {
             (std::mem::take(&mut self.instances), std::mem::take(&mut self.resumed));
         let new = || InstanceState {
             name: String::new(),
-            state: Reach::Withdrawn,
+            state: AnnouncementState::Withdrawn,
             since: now.unix,
             cause: String::new(),
             halt: None,
@@ -127,7 +127,7 @@ impl Machine {
     pub(crate) fn update(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Vec<Change> {
         let is_delayed = self.is_delayed;
         let all = self.instances.iter_mut();
-        let free = all.filter(|it| !is_delayed || it.status.state != Reach::Withdrawn);
+        let free = all.filter(|it| !is_delayed || it.status.state != AnnouncementState::Withdrawn);
         free.filter_map(|it| it.update(lookup, now)).collect()
     }
 
@@ -190,7 +190,7 @@ impl Machine {
 impl Instance {
     fn update(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Option<Change> {
         let (to, cause) = self.next(lookup, now)?;
-        self.until = (to == Reach::Draining).then(|| now.mono + self.settings.drain_time);
+        self.until = (to == AnnouncementState::Draining).then(|| now.mono + self.settings.drain_time);
         let status = &mut self.status;
         let from = std::mem::replace(&mut status.state, to);
         (status.since, status.cause) = (now.unix, cause.clone());
@@ -198,25 +198,25 @@ impl Instance {
     }
 
     /// The state that it changes to, and why.
-    fn next(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Option<(Reach, String)> {
+    fn next(&mut self, lookup: TrackerLookup<'_>, now: Now) -> Option<(AnnouncementState, String)> {
         let halt = self.status.halt.map(|halt| halt.cause().to_owned());
         match (self.status.state, halt) {
-            (Reach::Draining | Reach::Withdrawn, None) if self.works(lookup) => {
-                Some((Reach::Announced, "all its dependencies are up".to_owned()))
+            (AnnouncementState::Draining | AnnouncementState::Withdrawn, None) if self.works(lookup) => {
+                Some((AnnouncementState::Announced, "all its dependencies are up".to_owned()))
             }
-            (Reach::Draining, _) => {
+            (AnnouncementState::Draining, _) => {
                 // An earlier process did not save the deadline, and a stop may shorten it.
                 let latest = now.mono + self.settings.drain_time;
                 let until = self.until.map_or(latest, |until| until.min(latest));
                 self.until = Some(until);
-                (until <= now.mono).then(|| (Reach::Withdrawn, self.status.cause.clone()))
+                (until <= now.mono).then(|| (AnnouncementState::Withdrawn, self.status.cause.clone()))
             }
-            (Reach::Announced, Some(cause)) => Some((Reach::Draining, cause)),
-            (Reach::Announced, None) => {
+            (AnnouncementState::Announced, Some(cause)) => Some((AnnouncementState::Draining, cause)),
+            (AnnouncementState::Announced, None) => {
                 let faults = self.faults(lookup);
-                (!faults.is_empty()).then(|| (Reach::Withdrawn, faults.join("; ")))
+                (!faults.is_empty()).then(|| (AnnouncementState::Withdrawn, faults.join("; ")))
             }
-            (Reach::Withdrawn, _) => None,
+            (AnnouncementState::Withdrawn, _) => None,
         }
     }
 
@@ -245,7 +245,7 @@ impl Instance {
 mod tests {
     use std::cell::Cell;
 
-    use Reach::{Announced, Draining, Withdrawn};
+    use AnnouncementState::{Announced, Draining, Withdrawn};
     use vrrp::{TrackKind, TrackerId};
 
     use super::*;
@@ -285,7 +285,7 @@ mod tests {
             node
         }
 
-        fn becomes(&mut self, millis: u64) -> Option<(Reach, String)> {
+        fn becomes(&mut self, millis: u64) -> Option<(AnnouncementState, String)> {
             let changes = self.machine.update(&|_| self.script.get(), at(millis));
             assert!(changes.len() <= 1);
             changes.into_iter().next().map(|change| (change.to, change.cause))

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bfd::{Cause, Change, Hops, Key, State, Stranger};
+use bfd::{Cause, Change, Hops, Key, State, SessionRequest};
 use vrrp::{
     Engine, Family, Input, MasterPath, PathState, RouterConfig, RouterId, RouterSnapshot, Time,
     Transport,
@@ -68,7 +68,7 @@ impl Bfd {
     }
 
     /// Handles a neighbour's request to monitor us.
-    pub(super) fn accept(&mut self, stranger: &Stranger, view: View<'_>) {
+    pub(super) fn accept(&mut self, stranger: &SessionRequest, view: View<'_>) {
         let shares_router = masters_for(&stranger.key, view.engine).next().is_some();
         self.watch.accept(stranger, shares_router, &mut self.sessions, view.now().mono);
     }

@@ -12,7 +12,7 @@ use std::num::NonZeroU8;
 use std::time::Duration;
 
 use bfd::{
-    Cause, Change, Hops, Interval, Key, Saved, SessionId, Sessions, Settings, State, Stranger,
+    Cause, Change, Hops, Interval, Key, Saved, SessionId, Sessions, Settings, State, SessionRequest,
 };
 use vrrp::{InterfaceId, MasterPath, PathState, RouterId, Time};
 
@@ -158,7 +158,7 @@ impl Watch {
     /// Accepts a session from a neighbour, if it shares a virtual router with us.
     pub(super) fn accept(
         &mut self,
-        stranger: &Stranger,
+        stranger: &SessionRequest,
         shares_router: bool,
         sessions: &mut Sessions,
         now: Time,
@@ -173,7 +173,7 @@ impl Watch {
             return;
         }
         let pair = self.pairs.entry(path).or_default();
-        let Ok(session) = sessions.welcome(stranger, settings(pair.is_watching), now) else {
+        let Ok(session) = sessions.accept(stranger, settings(pair.is_watching), now) else {
             return;
         };
         pair.session = Some(session);

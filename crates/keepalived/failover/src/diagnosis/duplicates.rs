@@ -11,7 +11,7 @@ use control::snapshot::Duplicate;
 use control::{Severity, Timestamp};
 use role::{Frame, timestamp};
 use serde::{Deserialize, Serialize};
-use sys::who_has::{Answer, Question, who_has};
+use sys::who_has::{ArpReply, ArpRequest, who_has};
 use vrrp::{Event, EventKind, Family, Now, RouterSnapshot, State, Time};
 
 use super::Task;
@@ -86,13 +86,13 @@ impl Probe {
     }
 
     /// The suspect's own address gets no probe: a machine that is booting would take that for a conflict.
-    fn questions(&self) -> Vec<Question> {
-        let probes = self.virtual_ips.iter().chain([&self.own]).copied().map(Question::probe);
-        probes.chain([Question { sender: self.own, target: self.suspect }]).collect()
+    fn questions(&self) -> Vec<ArpRequest> {
+        let probes = self.virtual_ips.iter().chain([&self.own]).copied().map(ArpRequest::probe);
+        probes.chain([ArpRequest { sender: self.own, target: self.suspect }]).collect()
     }
 
     /// The virtual IP for which the suspect replies.
-    fn held(&self, answers: &[Answer]) -> Option<Ipv4Addr> {
+    fn held(&self, answers: &[ArpReply]) -> Option<Ipv4Addr> {
         let is_suspect = |mac: [u8; 6]| {
             (mac == self.virtual_mac || answers.contains(&(self.suspect, mac)))
                 // A cloud network may reply for every address, including ours.
@@ -268,10 +268,10 @@ fn log_verdict(Suspect { instance, address, sign, hint, holds }: Suspect, frame:
         let text = format!(
             "({instance}) two nodes are MASTER: {address} also replies to ARP for {ip}; earlier: {sign}"
         );
-        frame.note(Severity::Warning, subject, "duplicate-address", text, hint);
+        frame.record_event(Severity::Warning, subject, "duplicate-address", text, hint);
     } else {
         let text = format!("({instance}) {address} no longer replies to ARP for the virtual IP");
-        frame.note(Severity::Info, subject, "duplicate-gone", text, None);
+        frame.record_event(Severity::Info, subject, "duplicate-gone", text, None);
     }
 }
 
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn the_address_of_the_suspect_gets_no_probe() {
-        assert!(!probe().questions().contains(&Question::probe(OTHER)));
+        assert!(!probe().questions().contains(&ArpRequest::probe(OTHER)));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use control::{Severity, Timestamp, snapshot};
-use keepalived_conf::adverts::{Adverts, Barrier};
+use keepalived_conf::adverts::{Adverts, FirewallDrop};
 use netlink::KernelError;
 use netlink::nftables::Ruleset;
 use role::{Frame, timestamp};
@@ -20,14 +20,14 @@ const INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct FirewallCheck {
     /// The rules that drop adverts, and when each was first found.
-    found: Vec<(Barrier, Timestamp)>,
-    running: Option<Task<Result<Vec<Barrier>, KernelError>>>,
+    found: Vec<(FirewallDrop, Timestamp)>,
+    running: Option<Task<Result<Vec<FirewallDrop>, KernelError>>>,
     next_check: Option<Time>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Changes {
-    appeared: Vec<Barrier>,
+    appeared: Vec<FirewallDrop>,
     all_gone: bool,
     needs_recheck: bool,
 }
@@ -62,7 +62,7 @@ impl FirewallCheck {
         }
         let index = |name: &str| view.kernel.index_of(name).unwrap_or(0);
         let adverts = Adverts::of(view.model, index, |it| source(it, view.kernel));
-        let check = move || Ruleset::read().map(|rules| adverts.barriers(&rules));
+        let check = move || Ruleset::read().map(|rules| adverts.drops(&rules));
         match Task::spawn("firewall", view.events.waker(), check) {
             Ok(task) => self.running = Some(task),
             Err(error) => log::debug!("cannot check the firewall: {error}"),
@@ -77,11 +77,11 @@ impl FirewallCheck {
         let changes = self.record(result, timestamp(view.now().unix));
         for barrier in changes.appeared {
             let text = format!("{barrier}; {}", barrier.consequence());
-            frame.note(Severity::Error, None, "firewall-drops", text, Some(barrier.remedy()));
+            frame.record_event(Severity::Error, None, "firewall-drops", text, Some(barrier.remedy()));
         }
         if changes.all_gone {
             let text = "the firewall no longer drops adverts".to_owned();
-            frame.note(Severity::Info, None, "firewall-passes", text, None);
+            frame.record_event(Severity::Info, None, "firewall-passes", text, None);
         }
         if changes.needs_recheck {
             self.next_check = Some(view.now().mono + INTERVAL);
@@ -89,7 +89,7 @@ impl FirewallCheck {
     }
 
     /// Records the result of a check. A failed one leaves the known rules unchanged.
-    fn record(&mut self, result: Result<Vec<Barrier>, KernelError>, at: Timestamp) -> Changes {
+    fn record(&mut self, result: Result<Vec<FirewallDrop>, KernelError>, at: Timestamp) -> Changes {
         let current = match result {
             Ok(current) => current,
             Err(error) => {
@@ -114,9 +114,9 @@ impl FirewallCheck {
     }
 
     /// The rules that drop an instance's adverts.
-    pub(crate) fn of(&self, instance: &str) -> Vec<snapshot::Barrier> {
-        let concerns = |it: &&(Barrier, Timestamp)| it.0.instances.iter().any(|it| it == instance);
-        let shown = |(barrier, since): &(Barrier, Timestamp)| snapshot::Barrier {
+    pub(crate) fn of(&self, instance: &str) -> Vec<snapshot::DroppingRule> {
+        let concerns = |it: &&(FirewallDrop, Timestamp)| it.0.instances.iter().any(|it| it == instance);
+        let shown = |(barrier, since): &(FirewallDrop, Timestamp)| snapshot::DroppingRule {
             what: barrier.to_string(),
             consequence: barrier.consequence().to_owned(),
             command: barrier.remedy(),
@@ -157,12 +157,12 @@ mod tests {
     #[test]
     fn failed_check_keeps_known_rules() {
         let (table, chain) = ("filter".into(), "input".into());
-        let barrier = Barrier {
+        let barrier = FirewallDrop {
             instances: vec!["WEB".into()],
             interface: "eth0".into(),
-            leaves: false,
+            is_outgoing: false,
             protocol: 112,
-            place: RuleLocation { family: "inet", table, chain, rule: None },
+            location: RuleLocation { family: "inet", table, chain, rule: None },
         };
         let at = Timestamp::from_micros;
         let mut check = FirewallCheck::default();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use control::{Record, Records, Severity, Timestamp, span};
 use role::{Frame, log_record, timestamp};
-use sys::clock::{unix_now, used};
+use sys::clock::{unix_now, cpu_time};
 use vrrp::{Now, Time};
 
 use crate::plan::Plan;
@@ -32,12 +32,12 @@ pub(crate) struct Stalls {
 impl Stalls {
     /// Starts a turn of the event loop, which woke up `late` after its deadline.
     pub(crate) fn start_turn(&mut self, now: Time, late: Duration, plan: &Plan, frame: &mut Frame) {
-        self.stopwatch.start(now, used);
+        self.stopwatch.start(now, cpu_time);
         report_stall(late, plan, frame);
     }
 
     pub(crate) fn end_turn(&mut self, now: Time, plan: &Plan, frame: &mut Frame) {
-        if let Some(stall) = self.stopwatch.stop(now, used) {
+        if let Some(stall) = self.stopwatch.stop(now, cpu_time) {
             report_stall(stall, plan, frame);
         }
     }

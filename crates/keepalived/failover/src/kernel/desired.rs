@@ -535,7 +535,7 @@ fn entries(objects: &ObjectSet) -> Vec<Entry> {
 fn in_order_of_removal(mut objects: Vec<(String, Object)>) -> Vec<(String, Object)> {
     objects.reverse();
     objects.arrange_by_key(|(_, object)| match object {
-        Object::Rule(rule) => Reverse(rule.details()),
+        Object::Rule(rule) => Reverse(rule.selector_count()),
         _ => Reverse(0),
     });
     objects

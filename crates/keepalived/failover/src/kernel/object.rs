@@ -105,7 +105,7 @@ impl Object {
     pub(super) fn interface(&self) -> Option<u32> {
         match self {
             Self::Address(address) => Some(address.ifindex),
-            Self::Route(route) => route.common_way()?.ifindex,
+            Self::Route(route) => route.common_hop()?.ifindex,
             Self::Rule(_) => None,
         }
     }

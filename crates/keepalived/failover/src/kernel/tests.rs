@@ -133,7 +133,7 @@ impl Fixture {
     /// A copy of the kernel, without its injected faults.
     fn snapshot(&self) -> FakeKernel {
         let mut kernel = self.kernel.0.borrow().clone();
-        kernel.relent();
+        kernel.clear_errors();
         kernel
     }
 

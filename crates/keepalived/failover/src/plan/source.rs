@@ -39,7 +39,7 @@ pub(crate) fn source(instance: &Instance, kernel: &KernelState) -> Option<IpAddr
             // direct cable is dead because the peer is.
             let is_cut_off = instance.dont_track_primary
                 && instance.interface.as_deref().is_some_and(|name| !kernel.is_running(name));
-            let must_receive = is_unicast && !is_cut_off && !instance.brings(address);
+            let must_receive = is_unicast && !is_cut_off && !instance.owns_address(address);
             if must_receive {
                 let interface = instance.interface.as_deref().or(instance.vrf.as_deref());
                 return kernel.receives_at(address, interface).then_some(address);

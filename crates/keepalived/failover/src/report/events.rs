@@ -17,7 +17,7 @@ pub(crate) fn record_event(event: &Event, engine: &Engine, trackers: &Trackers, 
     if is_fault_by_planned_stop(event, engine, trackers) {
         record.severity = Severity::Info;
     }
-    frame.add_record_of(record, routers(event, engine));
+    frame.add_record_with_routers(record, routers(event, engine));
 }
 
 /// Logs the `action` on a router's objects, as Keepalived does with `-D`.

@@ -39,7 +39,7 @@ pub(crate) fn log_kernel_notice(notice: KernelNotice, engine: &Engine, frame: &m
     };
     let name = owner_name(owner, engine);
     let prefix = name.map(|name| format!("({name}) ")).unwrap_or_default();
-    frame.note(severity, name, kind, prefix + &text, hint.map(str::to_owned));
+    frame.record_event(severity, name, kind, prefix + &text, hint.map(str::to_owned));
 }
 
 /// The problems with kernel objects that no instance's status shows.

@@ -77,7 +77,7 @@ impl Role {
                     let _ = self.events.deregister(self.frame.channel());
                     if !self.frame.is_stopping() {
                         let text = "the supervisor has exited; releasing the addresses".to_owned();
-                        self.frame.note(Severity::Error, None, "orphaned", text, None);
+                        self.frame.record_event(Severity::Error, None, "orphaned", text, None);
                     }
                     self.interrupt_handover("the supervisor has exited".to_owned());
                     self.stop();
@@ -116,8 +116,8 @@ impl Role {
     fn handle_worker_report(&mut self, report: Report) {
         match report {
             Report::CheckOutput { name, line } => self.trackers.set_output(name, line),
-            Report::ProxyLeaves { parts } => self.proxy_stopping(&parts),
-            Report::ProxyLeft => self.proxy_stopped(),
+            Report::ProxyStopping { parts } => self.proxy_stopping(&parts),
+            Report::ProxyReleased => self.proxy_stopped(),
             // The proxy would wait for the drain, and the script for the proxy.
             Report::ProxyStoppedByScript => {
                 self.interrupt_handover("a notify script stops the proxy".to_owned());
@@ -280,7 +280,7 @@ impl Role {
 
     pub(super) fn handle_clients(&mut self) {
         while let Some(call) = self.frame.next_call::<RouterRequest>() {
-            let reply = match call.asked {
+            let reply = match call.request {
                 ClientRequest::Common(Request::Status) => {
                     Reply::Snapshot(Box::new(self.snapshot()))
                 }
@@ -289,10 +289,10 @@ impl Role {
                 }
                 ClientRequest::Common(_) => Reply::Records(self.frame.records.all()),
                 ClientRequest::Own(request) => {
-                    if let Some(order) = request.order() {
-                        self.frame.tell_order(request.instance(), &order, call.by);
+                    if let Some(order) = request.describe_command() {
+                        self.frame.record_command(request.instance(), &order, call.by);
                     }
-                    let Some(result) = self.handle_request(request, &call.answer).transpose()
+                    let Some(result) = self.handle_request(request, &call.reply_to).transpose()
                     else {
                         continue;
                     };
@@ -300,7 +300,7 @@ impl Role {
                 }
             };
             // The client may have disconnected.
-            let _ = call.answer.try_send(reply);
+            let _ = call.reply_to.try_send(reply);
         }
     }
 

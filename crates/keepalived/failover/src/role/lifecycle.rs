@@ -158,13 +158,13 @@ impl Role {
         self.forget_removed();
         self.start_journal();
         let (mut worker, known) = (self.plan.worker.clone(), self.trackers.worker_states());
-        worker.doubted = self.trackers.unservable_parts();
+        worker.failed_proxy_parts = self.trackers.unservable_parts();
         self.frame.start_worker(worker, known, &self.store.general().fifos)?;
         self.notifications.set_up_mail(&self.model, &mut self.frame);
         self.frame.listen();
         // One BFD packet with the usual multiplier would end the wait that the previous process has requested.
         self.while_busy(|role| {
-            role.configure_bfd(!role.frame.launch.goes_on());
+            role.configure_bfd(!role.frame.launch.is_continuation());
             role.set_up_machine();
         });
         Ok(())
@@ -220,7 +220,7 @@ impl Role {
         self.fitness.log_change(&self.engine, &self.trackers, &mut self.frame);
         self.start_engine_after_delay();
         // The FIFO's reader is new, and the lines that its predecessor had not read may be lost.
-        if self.frame.launch.goes_on() && self.model.global.fifo_write_states_on_reload {
+        if self.frame.launch.is_continuation() && self.model.global.fifo_write_states_on_reload {
             notifications::repeat_states(view!(self), &mut self.frame);
             self.notifications.flush(view!(self), &self.leaving, &mut self.frame);
         }
@@ -229,7 +229,7 @@ impl Role {
             role::dump::log_dump(&report::data_dump(&self.snapshot(), &self.model.global));
         }
         self.frame.ready();
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
 
     fn start_anycast(&mut self) {
@@ -264,7 +264,7 @@ impl Role {
 
     /// The longer of `vrrp_startup_delay` and `vrrp_delay_after_boot`; zero after a crash or upgrade.
     fn startup_delay(&self) -> Duration {
-        if self.frame.launch.goes_on() {
+        if self.frame.launch.is_continuation() {
             return Duration::ZERO;
         }
         let vrrp = &self.model.global.vrrp;
@@ -323,7 +323,7 @@ impl Role {
         self.frame.set_up_webhooks(WebhookConfig::of(&self.model.global.webhooks));
         self.sync_daemons.configure(&self.model);
         self.update_sync_daemons();
-        self.frame.runs(generation);
+        self.frame.set_generation(generation);
         self.sync_firewall();
         self.frame.reload_worker(worker);
         self.promote_secondaries();
@@ -384,7 +384,7 @@ impl Role {
         sys::fsafe::set_umask(model.global.umask);
         self.scheduling.apply(&model.global);
         let mut worker = plan.worker.clone();
-        worker.forgotten =
+        worker.reset_scripts =
             self.trackers.reload([&self.plan.worker, &plan.worker], [&self.model, &model]);
         self.notifications.start_reload(&self.plan);
         (self.model, self.plan) = (model, plan);
@@ -490,7 +490,7 @@ impl Role {
             // would learn the virtual MAC at our port.
             self.receivers.close();
             if self.firewall.diverts_igmp() {
-                std::thread::sleep(GROUP_LEAVE_TIME.min(self.frame.time_for_last_words()));
+                std::thread::sleep(GROUP_LEAVE_TIME.min(self.frame.flush_timeout()));
             }
         } else {
             self.kernel.withdraw(Owner::Static);

@@ -52,15 +52,15 @@ impl Fitness {
             }
             _ => format!("{kind} {name} does not exist"),
         };
-        engine.lacks().iter().map(reason).collect()
+        engine.absent_needs().iter().map(reason).collect()
     }
 
     /// Logs a change of the node's fitness.
     pub(crate) fn log_change(&mut self, engine: &Engine, trackers: &Trackers, frame: &mut Frame) {
-        if self.logged == engine.lacks() {
+        if self.logged == engine.absent_needs() {
             return;
         }
-        self.logged = engine.lacks().to_vec();
+        self.logged = engine.absent_needs().to_vec();
         let (severity, kind, text) = match Self::reasons(engine, trackers).join("; ").as_str() {
             "" => (Severity::Info, "fit", "this node is fit again".to_owned()),
             reasons => (
@@ -71,6 +71,6 @@ impl Fitness {
                 ),
             ),
         };
-        frame.note(severity, None, kind, text, None);
+        frame.record_event(severity, None, kind, text, None);
     }
 }

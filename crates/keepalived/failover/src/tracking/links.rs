@@ -100,7 +100,7 @@ impl Links {
                 true => (Severity::Info, "tracker-up", format!("interface {name} is up again")),
                 false => (Severity::Warning, "tracker-down", format!("interface {name}: {detail}")),
             };
-            frame.note(severity, None, kind, text, None);
+            frame.record_event(severity, None, kind, text, None);
         }
         Observation::new(TrackKind::Interface, name, state, detail.to_owned())
     }

@@ -62,7 +62,7 @@ impl Trackers {
             false => (Severity::Warning, "tracker-down"),
         };
         match text {
-            Some(text) => frame.note(severity, None, word, text, None),
+            Some(text) => frame.record_event(severity, None, word, text, None),
             None => log::debug!("track_{kind} {name}: {detail}"),
         }
         let is_unservable =

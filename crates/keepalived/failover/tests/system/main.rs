@@ -191,7 +191,7 @@ fn create_veth() {
 fn encoded(text: &str) -> Vec<u8> {
     let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
     let mut model = lower(&loaded.tree, &BuiltinNames).model;
-    notify::outside::Queries::of(&model).answers(|found| model.outside = found.clone());
+    notify::outside::Queries::of(&model).run(|found| model.outside = found.clone());
     let mut bytes = Vec::new();
     encode(&model, Share::Failover, &mut bytes).unwrap();
     bytes

@@ -228,7 +228,7 @@ fn add(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, wanted: Destinat
     let is_order_sensitive =
         matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh" | "fo" | "ovf");
     if existing.is_none() && is_order_sensitive {
-        entry.put_next(address);
+        entry.push_order(address);
     }
     if existing.is_none_or(|weight| weight < wanted.weight) {
         entry.insert(address, wanted);

@@ -32,8 +32,8 @@ impl Selector {
             }
             Target::Address { .. } => (ALL.to_owned(), target.to_string()),
         };
-        let virtual_address = ServerPattern::of(&virtual_server);
-        let real_ip = ServerPattern::of(&real_server).address;
+        let virtual_address = ServerPattern::parse(&virtual_server);
+        let real_ip = ServerPattern::parse(&real_server).address;
         Some(Self { virtual_server, real_server, virtual_address, real_ip })
     }
 
@@ -41,7 +41,7 @@ impl Selector {
     pub(super) fn matches(&self, vs: &VsPlan, block: &RsPlan, address: Option<SocketAddr>) -> bool {
         self.real_ip.is_none_or(|ip| address.is_some_and(|it| it.ip() == ip))
             && self.matches_virtual(vs)
-            && (self.real_server == ALL || named(vs, block, address).answers_to(&self.real_server))
+            && (self.real_server == ALL || named(vs, block, address).matches_name(&self.real_server))
     }
 
     fn matches_virtual(&self, vs: &VsPlan) -> bool {
@@ -49,7 +49,7 @@ impl Selector {
             return true;
         }
         if let VsKey::Address { protocol, address } = &vs.key {
-            return self.virtual_address.means(*address, protocol.word());
+            return self.virtual_address.matches_address(*address, protocol.word());
         }
         let service =
             |key: &_| out::Service { text: ToString::to_string(key), ..Default::default() };
@@ -59,7 +59,7 @@ impl Selector {
             settings: settings(vs),
             ..Default::default()
         };
-        named.answers_to(&self.virtual_server)
+        named.matches_name(&self.virtual_server)
     }
 }
 

@@ -346,7 +346,7 @@ impl RealServer {
 
     /// For each block of this server: the configured weight, and the sum of its checks' adjustments.
     fn blocks(&self, plan: &RsPlan) -> impl Iterator<Item = (i64, i64)> {
-        let further = plan.settings.model.further_weights().iter().copied();
+        let further = plan.settings.model.other_weights().iter().copied();
         let weights = std::iter::once(self.configured(plan)).chain(further);
         weights.map(i64::from).enumerate().map(|(block, base)| {
             let own = self.checks.iter().filter(|check| check.plan.checker.block == block);

@@ -166,9 +166,9 @@ fn refused_requests_are_retried_until_they_succeed() {
 fn service_missing_from_a_dump_is_not_treated_as_removed() {
     let (mut kernel, shared) = opened();
     kernel.sync_all(&small(&[1]));
-    shared.0.lock().unwrap().overlook(key(0));
+    shared.0.lock().unwrap().omit_from_next_list(key(0));
     assert_eq!(kernel.check_drift(&small(&[1])).repaired, [""; 0]);
-    shared.0.lock().unwrap().overlook(key(0));
+    shared.0.lock().unwrap().omit_from_next_list(key(0));
     kernel.sync_all(&Table::new());
     assert!(shared.0.lock().unwrap().contents().is_empty() && !kernel.has_services());
 }
@@ -177,12 +177,12 @@ fn service_missing_from_a_dump_is_not_treated_as_removed() {
 fn service_missing_from_a_dump_is_counted_and_not_added_again() {
     let (mut kernel, shared) = opened();
     kernel.sync_all(&small(&[1]));
-    shared.0.lock().unwrap().overlook(key(0));
+    shared.0.lock().unwrap().omit_from_next_list(key(0));
     let mut counter_reader = kernel.counter_reader(&BTreeSet::from([key(0), key(1)]));
     kernel.continue_counting(&mut counter_reader, None);
     assert_eq!(counter_reader.counted.len(), 1);
     let before = shared.0.lock().unwrap().counts().requests;
-    shared.0.lock().unwrap().overlook(key(0));
+    shared.0.lock().unwrap().omit_from_next_list(key(0));
     kernel.sync_all(&small(&[1]));
     assert_eq!(shared.0.lock().unwrap().counts().requests, before);
 }

@@ -230,7 +230,7 @@ fn server_is_also_matched_by_its_configured_ports() {
              real_server 203.0.113.11 80 {{\n }}\n real_server 203.0.113.11 443 {{\n }}\n}}\n"
         ));
         let shown = harness.core.snapshot(&mut (), harness.now);
-        let finds = |text| shown[0].real_servers_called(text).is_ok();
+        let finds = |text| shown[0].select_real_servers(text).is_ok();
         assert!(finds("203.0.113.11:80") && finds("203.0.113.11:443"), "{service}");
         assert!(!finds("203.0.113.11:8080") && !finds("203.0.113.12:80"), "{service}");
     }

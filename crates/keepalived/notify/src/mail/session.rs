@@ -86,7 +86,7 @@ impl Session {
             }
             lines
                 .push(String::from_utf8_lossy(line.get(4..).unwrap_or_default()).trim().to_owned());
-            reader.take(&line);
+            reader.feed(&line);
             if let Some(code) = reader.reply().map_err(|why| SmtpError::Broken(why.to_string()))? {
                 break code;
             }

@@ -171,7 +171,7 @@ async fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
 async fn dial(address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
     match tokio::time::timeout(limit, sys::blocking::connect([address])).await {
         Ok(Ok(stream)) => {
-            sys::closing::by_reset(&stream);
+            sys::closing::set_abortive(&stream);
             Ok(stream)
         }
         Ok(Err(error)) => Err(one_line(&error.to_string())),

@@ -11,7 +11,7 @@ fn notification(name: &str, kind: NotifyKind, programs: &[&str]) -> Notification
         |it: &&str| NotifyScript { command: ScriptCommand::new(it), with_arguments: false };
     Notification {
         subject: Subject::Instance(name.to_owned()),
-        happening: StateChange::Vrrp(kind),
+        change: StateChange::Vrrp(kind),
         priority: 100,
         scripts: programs.iter().map(script).collect(),
         fifo: true,

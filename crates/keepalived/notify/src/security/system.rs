@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use sys::caps::{Capability, has};
 
-use super::{FileSystem, Kind, Listed, Metadata, RealSystem, UserEntry};
+use super::{FileSystem, Kind, AclEntries, Metadata, RealSystem, UserEntry};
 
 impl FileSystem for RealSystem {
     fn lstat(&self, path: &Path) -> io::Result<Metadata> {
@@ -28,7 +28,7 @@ impl FileSystem for RealSystem {
             uid: metadata.uid(),
             gid: metadata.gid(),
             mode: metadata.mode() & 0o7777,
-            listed: Listed { users, groups },
+            listed: AclEntries { users, groups },
             is_bare_text: is_program && head(path).is_some_and(|head| is_bare_text(&head)),
         })
     }

@@ -132,10 +132,10 @@ impl Proxies {
         self.settle(outbox, now);
     }
 
-    /// See [`ProxyTrackers::doubt`].
+    /// See [`ProxyTrackers::require_health_check`].
     pub(super) fn doubt(&mut self, part: &str) {
         if let Ok(part) = part.parse::<Part>() {
-            self.trackers.doubt(&part);
+            self.trackers.require_health_check(&part);
         }
     }
 
@@ -150,17 +150,17 @@ impl Proxies {
                 Action::Report(report) => outbox.put(Report::Tracker(report)),
                 Action::HandOver(parts) => {
                     let parts = parts.iter().map(ToString::to_string).collect();
-                    outbox.put(Report::ProxyLeaves { parts });
+                    outbox.put(Report::ProxyStopping { parts });
                 }
-                Action::HandedOver => outbox.put(Report::ProxyLeft),
+                Action::HandedOver => outbox.put(Report::ProxyReleased),
                 Action::CrashLoop(active) => outbox.put(Report::ProxyCrashLoop { active }),
                 Action::Release(peer) => {
-                    if self.trackers.is_excused_by_script(now) {
+                    if self.trackers.is_restarted_by_script(now) {
                         outbox.put(Report::ProxyStoppedByScript);
                     }
                     self.send(peer, &ProxyRequest::Release);
                 }
-                Action::Ask(peer) => {
+                Action::Query(peer) => {
                     let parts = self.config.parts.clone();
                     self.send(peer, &ProxyRequest::Watch { parts });
                 }
@@ -274,8 +274,8 @@ impl Connection {
                 if stalled {
                     trackers.stalled(self.peer);
                 } else {
-                    parts.retain(|part| !(untried.contains(part) && trackers.doubts(part)));
-                    trackers.told(self.peer, parts, leaving);
+                    parts.retain(|part| !(untried.contains(part) && trackers.needs_health_check(part)));
+                    trackers.handle_report(self.peer, parts, leaving);
                 }
             }
             if self.received.len() > MAX_REPLY {

@@ -53,7 +53,7 @@ pub(crate) enum Action {
     /// Allow this proxy to stop.
     Release(Peer),
     /// Query this proxy for the parts that it can serve.
-    Ask(Peer),
+    Query(Peer),
     /// A crash loop has started (`true`) or ended.
     CrashLoop(bool),
 }
@@ -203,7 +203,7 @@ impl ProxyTrackers {
     }
 
     /// A proxy reports the parts that it can serve, and whether it is stopping.
-    pub(crate) fn told(&mut self, peer: Peer, parts: Vec<Part>, leaving: bool) {
+    pub(crate) fn handle_report(&mut self, peer: Peer, parts: Vec<Part>, leaving: bool) {
         let Some(Proxy { state, missed_polls }) = self.peers.get_mut(&peer) else { return };
         *missed_polls = None;
         self.outdated.remove(&peer);
@@ -220,12 +220,12 @@ impl ProxyTrackers {
 
     /// Whether this part needs a successful health check to come up again. A new proxy assumes that all servers are UP,
     /// even those that the last one could not reach, so the address could move to a node that cannot serve.
-    pub(crate) fn doubts(&self, part: &Part) -> bool {
+    pub(crate) fn needs_health_check(&self, part: &Part) -> bool {
         self.tracked.iter().any(|it| it.part == *part && it.has_failed)
     }
 
     /// Restores that requirement from an earlier process.
-    pub(crate) fn doubt(&mut self, part: &Part) {
+    pub(crate) fn require_health_check(&mut self, part: &Part) {
         if let Some(tracked) = self.tracked.iter_mut().find(|it| it.part == *part) {
             tracked.has_failed = true;
         }
@@ -270,7 +270,7 @@ impl ProxyTrackers {
     }
 
     /// Whether parts are lost, and the notify script that presumably caused it is still running.
-    pub(crate) fn is_excused_by_script(&self, now: Instant) -> bool {
+    pub(crate) fn is_restarted_by_script(&self, now: Instant) -> bool {
         self.grace_until.is_some() && self.script_until.is_some_and(|until| now < until)
     }
 
@@ -315,7 +315,7 @@ impl ProxyTrackers {
                     }
                     (_, None) => {
                         *missed_polls = Some(0);
-                        actions.push(Action::Ask(*peer));
+                        actions.push(Action::Query(*peer));
                     }
                 }
             }
@@ -329,7 +329,7 @@ impl ProxyTrackers {
 
     /// Returns the actions that are due. Call it after every change.
     pub(crate) fn settle(&mut self, now: Instant) -> Vec<Action> {
-        let mut actions: Vec<Action> = self.to_query.drain(..).map(Action::Ask).collect();
+        let mut actions: Vec<Action> = self.to_query.drain(..).map(Action::Query).collect();
         self.poll_proxies(now, &mut actions);
         for Proxy { state, .. } in self.peers.values_mut() {
             if matches!(state, State::Silent { until } if *until <= now) {
@@ -457,7 +457,7 @@ mod tests {
             Action::HandOver(parts) => format!("hand over {}", parts.len()),
             Action::HandedOver => "handed over".to_owned(),
             Action::Release(peer) => format!("release {peer}"),
-            Action::Ask(peer) => format!("query {peer}"),
+            Action::Query(peer) => format!("query {peer}"),
             Action::CrashLoop(is_looping) => format!("crash loop {is_looping}"),
         };
         trackers.settle(now).into_iter().map(short).collect()
@@ -468,7 +468,7 @@ mod tests {
         let mut trackers = trackers();
         trackers.connected(1, now);
         assert_eq!(decide(&mut trackers, now), [""; 0], "nothing is known yet");
-        trackers.told(1, both(), false);
+        trackers.handle_report(1, both(), false);
         assert_eq!(decide(&mut trackers, now), ["+haproxy", "+backend app"]);
         trackers
     }
@@ -487,7 +487,7 @@ mod tests {
             [(true, ProxyFinding::Stopped), (false, ProxyFinding::NotRunning)]
         {
             let mut trackers = serving(now);
-            trackers.told(1, both(), announces);
+            trackers.handle_report(1, both(), announces);
             trackers.closed(1);
             trackers.settle(now);
             assert_eq!(trackers.tracked[0].finding, Some(expected));
@@ -498,9 +498,9 @@ mod tests {
     fn backend_without_servers_goes_down_alone() {
         let now = Instant::now();
         let mut trackers = serving(now);
-        trackers.told(1, vec![Part::Proxy], false);
+        trackers.handle_report(1, vec![Part::Proxy], false);
         assert_eq!(decide(&mut trackers, now), ["-backend app"]);
-        trackers.told(1, both(), false);
+        trackers.handle_report(1, both(), false);
         assert_eq!(decide(&mut trackers, now), ["+backend app"]);
     }
 
@@ -517,7 +517,7 @@ mod tests {
         trackers.connected(2, now);
         assert_eq!(decide(&mut trackers, now), [""; 0]);
         assert_eq!(trackers.silent_until(), Some(now + GRACE));
-        trackers.told(2, both(), false);
+        trackers.handle_report(2, both(), false);
         assert_eq!(decide(&mut trackers, now + GRACE - TICK), ["query 2"]);
         assert_eq!(trackers.silent_until(), None);
 
@@ -533,7 +533,7 @@ mod tests {
         trackers.closed(peer);
         trackers.connected(peer + 1, now);
         let mut actions = decide(trackers, now);
-        trackers.told(peer + 1, both(), false);
+        trackers.handle_report(peer + 1, both(), false);
         actions.extend(decide(trackers, now));
         actions.retain(|it| !it.starts_with("query"));
         actions
@@ -562,7 +562,7 @@ mod tests {
         let now = Instant::now();
         let mut trackers = serving(now);
         for peer in 1..=5 {
-            trackers.told(peer, both(), true);
+            trackers.handle_report(peer, both(), true);
             assert_eq!(replace(&mut trackers, peer, now), [""; 0]);
         }
         for peer in 6..=10 {
@@ -577,9 +577,9 @@ mod tests {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.connected(2, now);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), [""; 0], "the new proxy has not reported yet");
-        trackers.told(2, both(), false);
+        trackers.handle_report(2, both(), false);
         assert_eq!(decide(&mut trackers, now), ["release 1"]);
         trackers.closed(1);
         assert_eq!(decide(&mut trackers, now), [""; 0]);
@@ -589,7 +589,7 @@ mod tests {
     fn a_planned_stop_waits_for_the_handover() {
         let now = Instant::now();
         let mut trackers = serving(now);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         assert_eq!(decide(&mut trackers, now), [""; 0], "requested once, and the parts stay up");
         trackers.handed_over(false, now);
@@ -601,7 +601,7 @@ mod tests {
     fn stopped_without_takeover(grace: Duration, now: Instant) -> ProxyTrackers {
         let mut trackers = serving(now);
         trackers.configure(&both(), grace);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.handed_over(true, now);
         assert_eq!(decide(&mut trackers, now), ["release 1"]);
@@ -615,7 +615,7 @@ mod tests {
         let now = Instant::now();
         let mut trackers = stopped_without_takeover(GRACE, now);
         trackers.connected(2, now);
-        trackers.told(2, both(), false);
+        trackers.handle_report(2, both(), false);
         assert_eq!(decide(&mut trackers, now), ["handed over"]);
     }
 
@@ -636,7 +636,7 @@ mod tests {
         let restarting = || {
             let mut trackers = serving(now);
             trackers.script_runs(Some(now + 2 * GRACE));
-            trackers.told(1, both(), true);
+            trackers.handle_report(1, both(), true);
             assert_eq!(decide(&mut trackers, now), ["release 1"]);
             trackers.closed(1);
             assert_eq!(decide(&mut trackers, now), [""; 0]);
@@ -644,7 +644,7 @@ mod tests {
         };
         let mut trackers = restarting();
         trackers.connected(2, now);
-        trackers.told(2, both(), false);
+        trackers.handle_report(2, both(), false);
         assert_eq!(decide(&mut trackers, now), [""; 0]);
         // Without a script, the next loss counts at once.
         trackers.script_runs(None);
@@ -660,7 +660,7 @@ mod tests {
     fn scripts_during_a_handover_do_not_end_it_early() {
         let now = Instant::now();
         let mut trackers = serving(now);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.script_runs(Some(now + GRACE));
         assert_eq!(decide(&mut trackers, now), [""; 0]);
@@ -673,7 +673,7 @@ mod tests {
     fn proxy_that_exits_during_the_handover_is_down() {
         let now = Instant::now();
         let mut trackers = serving(now);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.closed(1);
         assert_eq!(decide(&mut trackers, now), ["-haproxy", "-backend app", "handed over"]);
@@ -687,12 +687,12 @@ mod tests {
         let mut trackers = serving(now);
         trackers.configure(&[backend(), Part::Frontend("web".into())], GRACE);
         assert_eq!(decide(&mut trackers, now), ["query 1"]);
-        trackers.told(1, vec![backend()], false);
+        trackers.handle_report(1, vec![backend()], false);
         assert_eq!(decide(&mut trackers, now), ["-frontend web"]);
         let mut resumed = self::trackers();
         resumed.recall(&Part::Proxy, true);
         resumed.connected(1, now);
-        resumed.told(1, both(), false);
+        resumed.handle_report(1, both(), false);
         assert_eq!(decide(&mut resumed, now), ["+backend app", "handed over"]);
     }
 
@@ -707,7 +707,7 @@ mod tests {
         };
         for _ in 0..20 {
             assert_eq!(poll(&mut trackers), ["query 1"]);
-            trackers.told(1, both(), false);
+            trackers.handle_report(1, both(), false);
         }
         assert_eq!(poll(&mut trackers), ["query 1"]);
         for _ in 1..MAX_MISSED_POLLS {
@@ -715,7 +715,7 @@ mod tests {
         }
         assert_eq!(poll(&mut trackers), ["-haproxy", "-backend app"]);
         assert_eq!(poll(&mut trackers), [""; 0]);
-        trackers.told(1, both(), false);
+        trackers.handle_report(1, both(), false);
         assert_eq!(poll(&mut trackers), ["query 1", "+haproxy", "+backend app"]);
         trackers.stalled(1);
         assert_eq!(poll(&mut trackers), ["query 1", "-haproxy", "-backend app"]);
@@ -727,7 +727,7 @@ mod tests {
         let mut trackers = serving(now);
         assert_eq!(decide(&mut trackers, now + POLL_INTERVAL), ["query 1"]);
         assert_eq!(decide(&mut trackers, now + 1000 * POLL_INTERVAL), [""; 0]);
-        trackers.told(1, both(), false);
+        trackers.handle_report(1, both(), false);
         assert_eq!(decide(&mut trackers, now + 1001 * POLL_INTERVAL), ["query 1"]);
     }
 
@@ -747,7 +747,7 @@ mod tests {
         let mut trackers = resumed();
         trackers.connected(1, now);
         assert_eq!(decide(&mut trackers, now), [""; 0]);
-        trackers.told(1, both(), true);
+        trackers.handle_report(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.handed_over(false, now);
         let all = ["-haproxy", "-backend app", "handed over", "release 1"];

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use sys::script::{
-    CHECK_ENDS_WITHIN, Cancelled, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit,
+    CHECK_ENDS_WITHIN, Cancelled, KILL_CHECK_AFTER, NotStarted, StartFailure, OnParentExit,
 };
 
 use crate::engine::{Outbox, Purpose};
@@ -185,9 +185,9 @@ impl ScriptTracker {
     /// script's state becomes absent until a run gives a result.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
         self.next_start = self.next_start.min(now + RETRY);
-        let grace = match error.obstacle {
-            Obstacle::Shortage => return None,
-            Obstacle::BeingWritten => UPLOAD_GRACE,
+        let grace = match error.kind {
+            StartFailure::Shortage => return None,
+            StartFailure::BeingWritten => UPLOAD_GRACE,
             _ => REPLACEMENT_GRACE,
         };
         let has_run = self.last.is_some() || self.up == Some(true);
@@ -290,7 +290,7 @@ impl ScriptTrackers {
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }
-                    let kept = known.as_ref().filter(|_| !worker.forgotten.contains(&config.name));
+                    let kept = known.as_ref().filter(|_| !worker.reset_scripts.contains(&config.name));
                     let carried = kept.and_then(|old| tracker.carry_over(&old.tracker));
                     if let Some(report) = carried.or_else(|| tracker.initial_report()) {
                         outbox.put(Report::Tracker(report));
@@ -359,7 +359,7 @@ impl ScriptTrackers {
                 }
                 Err(error) => {
                     slot.tracker.ended(now);
-                    if error.obstacle == Obstacle::Shortage
+                    if error.kind == StartFailure::Shortage
                         && !std::mem::replace(&mut self.shortage_logged, true)
                     {
                         log::error!("checks keep their last state: {}", error.reason);
@@ -514,15 +514,15 @@ mod tests {
     fn script_that_keeps_failing_to_start_becomes_absent() {
         let now = Instant::now();
         for (obstacle, results, expected) in [
-            (Obstacle::Unrunnable, "", Some(0)),
-            (Obstacle::Unrunnable, "+", Some(3)),
-            (Obstacle::Other, "-", Some(3)),
-            (Obstacle::BeingWritten, "+", Some(10)),
-            (Obstacle::Shortage, "+", None),
+            (StartFailure::Unrunnable, "", Some(0)),
+            (StartFailure::Unrunnable, "+", Some(3)),
+            (StartFailure::Other, "-", Some(3)),
+            (StartFailure::BeingWritten, "+", Some(10)),
+            (StartFailure::Shortage, "+", None),
         ] {
             let mut tracker = ScriptTracker::new(config(2, 2, false), now, 0, 1);
             feed(&mut tracker, results);
-            let error = NotStarted { reason: "no".to_owned(), obstacle };
+            let error = NotStarted { reason: "no".to_owned(), kind: obstacle };
             let reports = (0..20).filter_map(|second| {
                 Some((second, tracker.not_started(error.clone(), now + second * SECOND)?.state))
             });
@@ -539,7 +539,7 @@ mod tests {
         let mut tracker = ScriptTracker::new(config, now, 0, 1);
         tracker.started(now);
         tracker.ended(now);
-        tracker.not_started(NotStarted { reason: String::new(), obstacle: Obstacle::Other }, now);
+        tracker.not_started(NotStarted { reason: String::new(), kind: StartFailure::Other }, now);
         assert_eq!(tracker.next_start(), Some(now + SECOND));
     }
 

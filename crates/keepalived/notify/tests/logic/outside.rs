@@ -1,7 +1,7 @@
 //! A failed lookup keeps its last good value.
 
-use keepalived_conf::model::outside::{Absence, Kind, Listed, Metadata, UserEntry};
-use keepalived_conf::model::{Model, Outside};
+use keepalived_conf::model::outside::{MetadataError, Kind, AclEntries, Metadata, UserEntry};
+use keepalived_conf::model::{Model, HostData};
 use standfast_notify::outside::{Queries, QueryResults};
 use standfast_notify::resolve::Resolver;
 use standfast_notify::settings::ScriptCommand;
@@ -23,11 +23,11 @@ fn model_of(text: &str) -> Model {
 }
 
 /// A machine with these programs and the user `nobody`.
-fn machine(programs: &[&str]) -> Outside {
-    let mut out = Outside {
+fn machine(programs: &[&str]) -> HostData {
+    let mut out = HostData {
         search_path: vec!["/bin".into(), "/sbin".into()],
         current_dir: "/".into(),
-        ..Outside::default()
+        ..HostData::default()
     };
     let entry = |kind| {
         Ok(Metadata {
@@ -35,7 +35,7 @@ fn machine(programs: &[&str]) -> Outside {
             uid: 0,
             gid: 0,
             mode: 0o755,
-            listed: Listed::default(),
+            listed: AclEntries::default(),
             is_bare_text: false,
         })
     };
@@ -45,7 +45,7 @@ fn machine(programs: &[&str]) -> Outside {
     for name in ["/bin/check", "/sbin/check"] {
         let exists = programs.contains(&name);
         out.files
-            .insert(name.into(), if exists { entry(Kind::File) } else { Err(Absence::Missing) });
+            .insert(name.into(), if exists { entry(Kind::File) } else { Err(MetadataError::Missing) });
     }
     out.users.insert("nobody".into(), user(NOBODY));
     out.users.insert("root".into(), user(0));
@@ -58,8 +58,8 @@ fn user(id: u32) -> Option<UserEntry> {
     Some(UserEntry { uid: id, gid: id, groups: Vec::new() })
 }
 
-fn settle(model: &Model, now: &Outside, before: &Outside) -> (QueryResults, Option<ScriptCommand>) {
-    let settled = Queries::of(model).settle(now, before);
+fn settle(model: &Model, now: &HostData, before: &HostData) -> (QueryResults, Option<ScriptCommand>) {
+    let settled = Queries::of(model).merge_results(now, before);
     let command = Resolver::new(model, &settled.outside).resolve(
         "script",
         &model.scripts[0].script,
@@ -77,17 +77,17 @@ fn ids(command: &Option<ScriptCommand>) -> Option<(u32, u32)> {
 fn temporarily_missing_script_is_assumed_to_exist() {
     let model = model("script_user nobody", "/bin/check");
     let (present, missing) = (machine(&["/bin/check"]), machine(&[]));
-    let (settled, command) = settle(&model, &present, &Outside::default());
-    assert!(!settled.is_lacking() && settled.kept.is_empty(), "{settled:?}");
+    let (settled, command) = settle(&model, &present, &HostData::default());
+    assert!(!settled.is_incomplete() && settled.kept.is_empty(), "{settled:?}");
     assert_eq!(ids(&command), Some((NOBODY, NOBODY)));
     let (settled, kept) = settle(&model, &missing, &settled.outside);
     assert_eq!(kept, command);
-    assert!(settled.is_lacking() && settled.kept.len() == 1, "{settled:?}");
+    assert!(settled.is_incomplete() && settled.kept.len() == 1, "{settled:?}");
     // And again, for the next reload.
     assert_eq!(settle(&model, &missing, &settled.outside).1, command);
     // A script that never existed is not assumed to exist.
-    let (settled, command) = settle(&model, &missing, &Outside::default());
-    assert!(settled.is_lacking() && command.is_none());
+    let (settled, command) = settle(&model, &missing, &HostData::default());
+    assert!(settled.is_incomplete() && command.is_none());
     let check = &settled.unusable[0];
     assert_eq!(
         (&*check.what, &*check.why),
@@ -102,7 +102,7 @@ fn missing_untracked_script_is_marked_unused() {
             "vrrp_script c {{\n script /bin/check\n user root\n}}\n\
              vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n {tracked}\n}}\n"
         );
-        let (settled, _) = settle(&model_of(&text), &machine(&[]), &Outside::default());
+        let (settled, _) = settle(&model_of(&text), &machine(&[]), &HostData::default());
         assert!(matches!(&settled.unusable[..], [it] if it.is_used == is_used), "{settled:?}");
     }
 }
@@ -120,10 +120,10 @@ fn a_user_who_cannot_be_looked_up_stays_and_is_not_replaced_by_root() {
         for now in [&unknown, &silent] {
             let (settled, command) = settle(&model, now, &before);
             assert_eq!(ids(&command), Some((NOBODY, NOBODY)), "{name}");
-            assert!(settled.is_lacking() && settled.kept.len() == 1, "{settled:?}");
+            assert!(settled.is_incomplete() && settled.kept.len() == 1, "{settled:?}");
         }
         // Without an earlier result for the user, the script is not run at all.
-        assert_eq!(settle(&model, &silent, &Outside::default()).1, None);
+        assert_eq!(settle(&model, &silent, &HostData::default()).1, None);
     }
 }
 
@@ -131,14 +131,14 @@ fn a_user_who_cannot_be_looked_up_stays_and_is_not_replaced_by_root() {
 fn script_that_became_unsafe_is_refused() {
     let model = model("script_user root\nenable_script_security", "/bin/check");
     let before = machine(&["/bin/check"]);
-    assert!(settle(&model, &before, &Outside::default()).1.is_some());
+    assert!(settle(&model, &before, &HostData::default()).1.is_some());
     let mut now = before.clone();
     let check = Metadata {
         kind: Kind::File,
         uid: 0,
         gid: 0,
         mode: 0o777,
-        listed: Listed::default(),
+        listed: AclEntries::default(),
         is_bare_text: false,
     };
     now.files.insert("/bin/check".into(), Ok(check));
@@ -151,7 +151,7 @@ fn a_program_that_has_moved_is_found() {
     let (before, now) = (machine(&["/bin/check"]), machine(&["/sbin/check"]));
     let (settled, command) = settle(&model, &now, &before);
     assert_eq!(command.unwrap().program, std::path::Path::new("/sbin/check"));
-    assert!(!settled.is_lacking(), "{settled:?}");
+    assert!(!settled.is_incomplete(), "{settled:?}");
 }
 
 #[test]
@@ -162,18 +162,18 @@ fn temporarily_missing_key_is_kept() {
     now.keys.insert("/etc/key".into(), Err("gone".into()));
     let (settled, _) = settle(&model, &now, &before);
     assert_eq!(settled.outside.keys, before.keys);
-    assert!(settled.is_lacking() && settled.kept[0].contains("gone"), "{settled:?}");
-    assert!(settle(&model, &now, &Outside::default()).0.outside.key("/etc/key".as_ref()).is_err());
+    assert!(settled.is_incomplete() && settled.kept[0].contains("gone"), "{settled:?}");
+    assert!(settle(&model, &now, &HostData::default()).0.outside.key("/etc/key".as_ref()).is_err());
 }
 
 #[test]
 fn real_system_is_queried() {
     let model = model("script_user root", "/bin/sh");
-    let mut found = Outside::default();
-    Queries::of(&model).answers(|known| found = known.clone());
-    let (settled, command) = settle(&model, &found, &Outside::default());
+    let mut found = HostData::default();
+    Queries::of(&model).run(|known| found = known.clone());
+    let (settled, command) = settle(&model, &found, &HostData::default());
     assert!(command.is_some(), "{settled:?}");
-    assert!(settled.is_lacking(), "/etc/key does not exist");
+    assert!(settled.is_incomplete(), "/etc/key does not exist");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_fifo_that_names_no_owner_belongs_to_the_user_of_scripts() {
         let model = model(global, "/bin/check\n user root");
         let mut now = machine(&["/bin/check"]);
         now.users.insert("keepalived_script".into(), default_user.and_then(user));
-        let (settled, _) = settle(&model, &now, &Outside::default());
+        let (settled, _) = settle(&model, &now, &HostData::default());
         let fifo = model.global.notify_fifo.as_ref().unwrap();
         let config = Resolver::new(&model, &settled.outside).fifo(&model, fifo, &mut Vec::new());
         assert_eq!(config.owner, expected.map(|id| (id, id)), "{global}");

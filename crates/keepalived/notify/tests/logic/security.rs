@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use keepalived_conf::model::{Command, Model};
 use standfast_notify::resolve::Resolver;
 use standfast_notify::security::{
-    FileSystem, Finding, Kind, Listed, Metadata, Policy, Resolved, UserEntry, UserName, Weakness,
+    FileSystem, Finding, Kind, AclEntries, Metadata, Policy, Resolved, UserEntry, UserName, Weakness,
     resolve,
 };
 use standfast_notify::settings::ScriptCommand;
@@ -37,7 +37,7 @@ impl Fake {
     fn add(&mut self, path: &str, kind: Kind, uid: u32, mode: u32) {
         self.entries.insert(
             path.into(),
-            Metadata { kind, uid, gid: 0, mode, listed: Listed::default(), is_bare_text: false },
+            Metadata { kind, uid, gid: 0, mode, listed: AclEntries::default(), is_bare_text: false },
         );
     }
 

@@ -114,7 +114,7 @@ pub(crate) fn entered(
 ) -> Notification {
     Notification {
         subject: subject.clone(),
-        happening: StateChange::Vrrp(kind),
+        change: StateChange::Vrrp(kind),
         priority: 100,
         scripts,
         fifo: true,

@@ -35,13 +35,13 @@ fn arguments_match_keepalived() {
         NotifyScript { command: shell(write, [path, "y"]), with_arguments: true },
     ];
     harness.worker.notify(a.clone());
-    a.happening = StateChange::Vrrp(NotifyKind::BackupPriority(100));
+    a.change = StateChange::Vrrp(NotifyKind::BackupPriority(100));
     a.scripts.remove(0);
     harness.worker.notify(a.clone());
-    a.happening = StateChange::Vrrp(NotifyKind::MasterRxLowerPri);
+    a.change = StateChange::Vrrp(NotifyKind::MasterRxLowerPri);
     assert_eq!(a.line(), "INSTANCE \"A\" MASTER_RX_LOWER_PRI 100\n");
     a.subject = Subject::Group("A".to_owned());
-    (a.happening, a.priority) = (StateChange::Vrrp(NotifyKind::Stop), 0);
+    (a.change, a.priority) = (StateChange::Vrrp(NotifyKind::Stop), 0);
     assert_eq!(a.line(), "GROUP \"A\" STOP 0\n");
     harness.worker.notify(a);
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);

@@ -424,7 +424,7 @@ impl Table for Timeouts {
 /// The state comes from the event, because it may have changed again before the snapshot was taken.
 pub(super) fn trap(data: &MibData, event: &Record) -> Option<Trap> {
     let subject = event.subject.as_deref()?;
-    let status = truth(event.to.as_deref() == Some(Health::Up.word()));
+    let status = truth(event.to.as_deref() == Some(Health::Up.as_str()));
     let (server, service) = match subject.split_once(" of ") {
         Some((server, service)) => (Some(server), service),
         None => (None, subject),

@@ -64,7 +64,7 @@ virtual_server fwmark 5 {
 fn model() -> Model {
     let loaded = keepalived_conf::load_text(CONFIG, &keepalived_conf::Options::default());
     let mut bytes = Vec::new();
-    encode(&lower(&loaded.tree, &BuiltinNames).model, Share::Shown, &mut bytes).unwrap();
+    encode(&lower(&loaded.tree, &BuiltinNames).model, Share::Redacted, &mut bytes).unwrap();
     assert!(!bytes.windows(4).any(|bytes| bytes == b"hush"));
     decode(&bytes).unwrap()
 }

@@ -28,7 +28,7 @@ impl Supervisor {
             .descriptor(theirs.into(), fd::CHANNEL)
             .descriptor(text.into(), fd::MODEL)
             .die_with_parent(SIGKILL)
-            .deaf()
+            .block_all_signals()
             .spawn()
             .map_err(io::Error::other)?;
         self.lookups.reap_later(child);

@@ -96,7 +96,7 @@ impl Supervisor {
             .args(args)
             .descriptor(client.into(), fd::CHANNEL)
             .die_with_parent(SIGKILL)
-            .deaf()
+            .block_all_signals()
             .spawn()
             .map_err(io::Error::other)?;
         self.lookups.reap_later(child);

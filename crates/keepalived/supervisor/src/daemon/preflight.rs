@@ -8,7 +8,7 @@ use super::queries::{newly_unusable, unusable};
 use super::reload::{Baseline, known_errors, sections};
 use super::settings::Settings;
 use crate::options::{Action, Options, parse};
-use crate::reading::{self, Text};
+use crate::reading::{self, ConfigText};
 
 /// Why the daemon with this pid would refuse to reload from `files`. `new_parts` are the sections that a proxy gets
 /// before that reload. This needs root, and may hang while it looks up users.
@@ -20,7 +20,7 @@ pub fn reload_refusal(
     files: &dyn FileSystem,
     new_parts: &[Part],
 ) -> Option<String> {
-    let text = Text::of_daemon(pid).ok()??;
+    let text = ConfigText::of_daemon(pid).ok()??;
     let config = text.files.first()?.path.clone().into();
     let options = Options { config, config_id: config_id.map(str::to_owned), ..options_of(pid) };
     let active = reading::read_again(text, &options)?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use control::daemon::{ChangedSettings, Verdict};
 use control::supervisor::fd;
-use keepalived_conf::model::{Model, Outside};
+use keepalived_conf::model::{Model, HostData};
 use notify::outside::{Queries, QueryResults, Unusable, keep_default_user};
 use process::{ROLE_WORD, SIGKILL};
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -24,13 +24,13 @@ use super::Supervisor;
 use super::requests::Requester;
 use super::role_table::RoleKind;
 use super::startup::{self, PendingSignal};
-use crate::reading::Read;
+use crate::reading::LoadedConfig;
 
 /// Event loop token: the query process has exited.
 pub(super) const QUERY_DONE: Token = Token(5);
 
 /// The hidden argument after `role` that starts the query process.
-pub const ANSWER_WORD: &str = "answers";
+pub const QUERY_WORD: &str = "answers";
 
 /// Timeout during a start or reload.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -53,7 +53,7 @@ pub(super) struct Query {
     /// When the query times out.
     deadline: u64,
     /// The new configuration that waits for the results.
-    reload: Option<Box<Read>>,
+    reload: Option<Box<LoadedConfig>>,
     /// The reason for a refused reload, which is reported once the tokens have been reread.
     refusal: Option<String>,
     /// The requester of a dry run, and the verdict so far.
@@ -70,11 +70,11 @@ impl Query {
         let text = serde_json::to_vec(&queries).map_err(io::Error::other)?;
         let results = memfd::create("standfast-answers")?;
         let child = Command::itself()
-            .args([ROLE_WORD, ANSWER_WORD])
+            .args([ROLE_WORD, QUERY_WORD])
             .descriptor(memfd::sealed("standfast-questions", &text)?.into(), fd::LAUNCH)
             .descriptor(results.try_clone()?.into(), fd::STORE)
             .die_with_parent(SIGKILL)
-            .deaf()
+            .block_all_signals()
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
         if let Err(error) = events.register(&child, QUERY_DONE, Interest::Readable) {
@@ -88,7 +88,7 @@ impl Query {
     }
 
     /// Returns the results so far. A process that is still running is killed, which may take time.
-    fn end(&mut self, events: &EventLoop) -> Outside {
+    fn end(&mut self, events: &EventLoop) -> HostData {
         let _ = events.deregister(&self.child);
         if !matches!(self.child.try_wait(), Ok(Some(_)))
             && let Err(error) = self.child.signal(SIGKILL)
@@ -100,14 +100,14 @@ impl Query {
 }
 
 /// The last complete results: each line contains everything found up to that time.
-fn latest(bytes: &[u8]) -> Outside {
+fn latest(bytes: &[u8]) -> HostData {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     let last = lines.rev().find(|line| line.ends_with(b"\n"));
     last.and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default()
 }
 
 /// Runs the query process; returns its exit status.
-pub fn answer() -> u8 {
+pub fn run() -> u8 {
     match run_queries() {
         Ok(()) => super::exit::OK,
         Err(error) => {
@@ -123,7 +123,7 @@ fn run_queries() -> io::Result<()> {
     let bytes = memfd::read_all(&queries, MAX_QUERY_BYTES)?;
     let queries: Queries = serde_json::from_slice(&bytes)?;
     let mut written = Ok(());
-    queries.answers(|found| {
+    queries.run(|found| {
         let line = serde_json::to_vec(found).map_err(io::Error::other);
         written = line.and_then(|mut line| {
             line.push(b'\n');
@@ -135,9 +135,9 @@ fn run_queries() -> io::Result<()> {
 
 /// The checks that cannot be run and the keys that cannot be read now. This may block.
 pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
-    let (queries, mut now) = (Queries::of(model), Outside::default());
-    queries.answers(|found| now.clone_from(found));
-    queries.settle(&now, &Outside::default()).unusable
+    let (queries, mut now) = (Queries::of(model), HostData::default());
+    queries.run(|found| now.clone_from(found));
+    queries.merge_results(&now, &HostData::default()).unusable
 }
 
 /// The message for the first unusable check or key that `next` uses, unless `active` has it too or it is `accepted`.
@@ -153,7 +153,7 @@ pub(super) fn newly_unusable(
 }
 
 /// The files with keys, tokens and the API's certificate whose content a reload would replace.
-fn replaced_keys(old: &Outside, new: &Outside) -> impl Iterator<Item = ChangedSettings> {
+fn replaced_keys(old: &HostData, new: &HostData) -> impl Iterator<Item = ChangedSettings> {
     let files = new.keys.iter().filter(|(_, key)| key.is_ok());
     files.filter(|(file, key)| old.keys.get(*file).is_some_and(|it| it != *key)).map(|(file, _)| {
         ChangedSettings {
@@ -168,7 +168,7 @@ fn replaced_keys(old: &Outside, new: &Outside) -> impl Iterator<Item = ChangedSe
 #[derive(Default)]
 pub(super) struct Lookups {
     /// The results that the active configuration uses.
-    outside: Outside,
+    outside: HostData,
     queries: Queries,
     /// The checks that could not be run and the keys that could not be read when the configuration was accepted.
     unusable: Vec<Unusable>,
@@ -198,7 +198,7 @@ impl Lookups {
         if queries.is_empty() {
             return Ok(PendingSignal::Nothing);
         }
-        let (mut now, mut pending) = (Outside::default(), PendingSignal::Nothing);
+        let (mut now, mut pending) = (HostData::default(), PendingSignal::Nothing);
         match Query::start(queries.clone(), TIMEOUT, events, self) {
             Ok(query) => {
                 let deadline = Some(query.deadline);
@@ -207,7 +207,7 @@ impl Lookups {
             }
             Err(error) => log::error!("cannot look up scripts, users and keys: {error}"),
         }
-        let settled = queries.settle(&now, &self.outside);
+        let settled = queries.merge_results(&now, &self.outside);
         model.outside = settled.outside.clone();
         self.set_results(queries, settled, Duration::ZERO, events.now());
         Ok(pending)
@@ -221,7 +221,7 @@ impl Lookups {
         backoff: Duration,
         now: u64,
     ) {
-        let is_lacking = settled.is_lacking();
+        let is_lacking = settled.is_incomplete();
         let is_new = |path: &&PathBuf| {
             settled.outside.is_bare_text(path) && !self.outside.is_bare_text(path)
         };
@@ -234,7 +234,7 @@ impl Lookups {
         }
         self.outside = settled.outside;
         self.unusable = settled.unusable;
-        self.missing = settled.lacks;
+        self.missing = settled.missing;
         self.queries = queries;
         self.retry = is_lacking.then(|| self.next_query(backoff, now));
     }
@@ -252,7 +252,7 @@ impl Lookups {
         self.unusable.iter().filter(|it| it.is_used).map(|it| &it.what)
     }
 
-    fn end(&mut self, mut query: Query, events: &EventLoop) -> Outside {
+    fn end(&mut self, mut query: Query, events: &EventLoop) -> HostData {
         let found = query.end(events);
         self.abandoned.push(query.child);
         self.reap();
@@ -295,7 +295,7 @@ impl Lookups {
 
 impl Supervisor {
     /// Starts the lookups for a new configuration, which is applied afterwards. Returns the reason on failure.
-    pub(super) fn start_reload_query(&mut self, read: Read) -> Option<String> {
+    pub(super) fn start_reload_query(&mut self, read: LoadedConfig) -> Option<String> {
         self.cancel_query();
         let queries = Queries::of(&read.model);
         if queries.is_empty() {
@@ -418,13 +418,13 @@ impl Supervisor {
             return;
         }
         if let Some(reason) = refusal {
-            self.renew_tokens(queries.settle(&found, &self.lookups.outside));
+            self.renew_tokens(queries.merge_results(&found, &self.lookups.outside));
             return self.report_refusal(&reason);
         }
         if reload.is_none() && dry_run.is_none() {
             keep_default_user(&mut found, &self.lookups.outside, &self.lookups.missing);
         }
-        let settled = queries.settle(&found, &self.lookups.outside);
+        let settled = queries.merge_results(&found, &self.lookups.outside);
         if let Some((requester, mut verdict)) = dry_run {
             verdict.refused = self.unusable_reason(&queries, &settled);
             verdict.settings.extend(replaced_keys(&self.lookups.outside, &settled.outside));
@@ -436,7 +436,7 @@ impl Supervisor {
             let backoff = self.lookups.retry.map_or(Duration::ZERO, |(_, backoff)| backoff);
             let changed = settled.outside != self.lookups.outside;
             // A changed user, owner or key takes effect at the next reload, as it does when nothing is missing.
-            if changed && self.lookups.missing.is_subset(&settled.lacks) {
+            if changed && self.lookups.missing.is_subset(&settled.missing) {
                 log::debug!("changes to scripts, users or keys take effect at the next reload");
                 self.lookups.retry = Some(self.lookups.next_query(backoff, now));
                 return;
@@ -461,7 +461,7 @@ impl Supervisor {
             None => self.lookups.set_results(queries, settled, Duration::ZERO, now),
         }
         drop(read);
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
 
     /// Handles timeouts, and retries failed lookups.
@@ -515,7 +515,7 @@ mod tests {
     #[test]
     fn truncated_line_leaves_the_previous_results() {
         let line = |user: &str| {
-            let mut host = Outside::default();
+            let mut host = HostData::default();
             host.users.insert(user.to_owned(), None);
             (serde_json::to_string(&host).unwrap() + "\n", host)
         };
@@ -525,6 +525,6 @@ mod tests {
         for cut in 0..second.len() {
             assert_eq!(latest(&both.as_bytes()[..first.len() + cut]), older);
         }
-        assert_eq!(latest(b""), Outside::default());
+        assert_eq!(latest(b""), HostData::default());
     }
 }

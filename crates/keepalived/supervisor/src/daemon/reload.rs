@@ -25,14 +25,14 @@ use super::settings::Settings;
 use super::{Supervisor, process_name};
 use crate::machine::{self, ThisMachine};
 use crate::options::Options;
-use crate::reading::{self, Read};
+use crate::reading::{self, LoadedConfig};
 
 /// Time for a role to apply a configuration before another reload is accepted.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The errors that do not count as new in the next configuration: those of this one, without their positions, and those
 /// that its own requirements would cause.
-pub(super) fn known_errors(read: &Read) -> HashSet<String> {
+pub(super) fn known_errors(read: &LoadedConfig) -> HashSet<String> {
     let requirements = requirements(&read.model).map(|requirement| requirement.to_string());
     let sections = sections(&read.model).map(|(_, error)| error);
     read.errors()
@@ -43,7 +43,7 @@ pub(super) fn known_errors(read: &Read) -> HashSet<String> {
 }
 
 /// The errors of the first configuration, including its unmet requirements.
-pub(super) fn first_errors(read: &Read) -> HashSet<String> {
+pub(super) fn first_errors(read: &LoadedConfig) -> HashSet<String> {
     read.errors().map(|finding| finding.message.clone()).chain(missing(&read.model)).collect()
 }
 
@@ -78,7 +78,7 @@ fn requirements(model: &Model) -> impl Iterator<Item = Requirement<'_>> {
     });
     let is_static = |address| model.static_addresses.iter().any(|it| it.ip() == address);
     let sources = senders.filter_map(move |(keyword, it)| {
-        let address = it.source.filter(|&ip| !it.brings(ip) && !is_static(ip))?;
+        let address = it.source.filter(|&ip| !it.owns_address(ip) && !is_static(ip))?;
         Some(Requirement::Source(keyword, address))
     });
     interfaces.map(Requirement::Interface).chain(sources)
@@ -126,14 +126,14 @@ impl Supervisor {
             Err(error) | Ok(Err(error)) => Some(error),
             Ok(Ok(read)) => self.start_reload_query(read),
         };
-        sys::memory::give_back();
+        sys::memory::release_unused();
         if let Some(reason) = refused {
             self.refuse(&reason);
         }
     }
 
     /// The new configuration, or why its text is refused. The active configuration does not change.
-    fn read_and_check(&mut self) -> Result<Read, String> {
+    fn read_and_check(&mut self) -> Result<LoadedConfig, String> {
         let read = reading::read(&self.options.config, &self.options)?;
         reading::log_findings(&read);
         self.write_findings(&read);
@@ -157,7 +157,7 @@ impl Supervisor {
 
     /// `reload_check_config LOGFILE`: every reload is checked anyway; this writes the findings to a
     /// file.
-    fn write_findings(&self, read: &Read) {
+    fn write_findings(&self, read: &LoadedConfig) {
         let Some(path) = &self.settings.check_log else { return };
         let public = Public::new(&read.sources);
         let text: String = read.findings.iter().map(|it| public.line(it) + "\n").collect();
@@ -186,18 +186,18 @@ pub(super) struct Baseline<'a> {
 
 impl Baseline<'_> {
     /// The first error that the current configuration does not have.
-    fn new_error<'r>(&self, read: &'r Read) -> Option<&'r Diagnostic> {
+    fn new_error<'r>(&self, read: &'r LoadedConfig) -> Option<&'r Diagnostic> {
         read.errors().find(|error| !self.known_errors.contains(&error.message))
     }
 
     /// For root: the finding for which a configuration is refused, including the values that it quotes.
-    pub(super) fn unredacted_error(&self, read: &Read) -> Option<String> {
+    pub(super) fn unredacted_error(&self, read: &LoadedConfig) -> Option<String> {
         let error = read.fatal_error().or_else(|| self.new_error(read))?;
         Some(findings::render::line(error, &read.sources))
     }
 
     /// Why a configuration is refused, if it is. Unprivileged clients see this text.
-    pub(super) fn refusal_reason(&self, read: &Read) -> Option<String> {
+    pub(super) fn refusal_reason(&self, read: &LoadedConfig) -> Option<String> {
         let path = self.options.config.display();
         if read.is_empty && self.settings.wants_essential() {
             return Some(format!("{path} is empty"));
@@ -245,7 +245,7 @@ impl Baseline<'_> {
 
 impl Supervisor {
     /// Sends a valid configuration to the roles. Returns the reason on failure.
-    pub(super) fn apply_configuration(&mut self, read: &Read) -> Option<String> {
+    pub(super) fn apply_configuration(&mut self, read: &LoadedConfig) -> Option<String> {
         let settings = Settings::of(&read.model);
         let configurations: io::Result<Vec<_>> =
             RoleKind::all().into_iter().map(|kind| role::seal_config(&read.model, kind)).collect();

@@ -15,14 +15,14 @@ use control::difference::Difference;
 use control::journal::PROXY;
 use control::sockets::{DIRECTORY, Service};
 use control::supervisor::{SupervisorRequest, ToRole};
-use findings::render::whole;
+use findings::render::mask_file;
 use findings::source::SourceMap;
 use keepalived_conf::diagnostic::Keepalived;
 use serde::Serialize;
 
 use super::Supervisor;
 use super::role_table::RoleKind;
-use crate::reading::{self, PackedText, Read, Text, files};
+use crate::reading::{self, PackedText, LoadedConfig, ConfigText, files};
 
 /// Texts up to this length in bytes are always compared.
 const MAX_COMPARED_BYTES: usize = 1 << 20;
@@ -58,13 +58,13 @@ pub(super) struct ReloadState {
 }
 
 impl ReloadState {
-    pub(super) fn new(read: &Read) -> Self {
+    pub(super) fn new(read: &LoadedConfig) -> Self {
         let running = PackedText::of(read);
         Self { published: running.publish(), running, ..Self::default() }
     }
 
     /// The text of the active configuration.
-    pub(super) fn running(&self) -> Text {
+    pub(super) fn running(&self) -> ConfigText {
         self.running.unpack()
     }
 
@@ -99,7 +99,7 @@ impl ReloadState {
     }
 
     /// Sets the text of the active configuration.
-    pub(super) fn set_running(&mut self, read: &Read) {
+    pub(super) fn set_running(&mut self, read: &LoadedConfig) {
         self.running = PackedText::of(read);
         self.published = self.running.publish();
         self.is_accepted = true;
@@ -187,7 +187,7 @@ impl Supervisor {
             SupervisorRequest::Configuration => {
                 let mut files = self.reload_state.running().files;
                 let password_digests = (self.planner.password_digests)(&files);
-                files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
+                files.iter_mut().for_each(|it| it.text = mask_file::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
                 self.respond(
@@ -309,12 +309,12 @@ impl Supervisor {
             Err(error) | Ok(Err(error)) => verdict.refused = Some(error),
             Ok(Ok(read)) => return self.dry_run_on_machine(&read.model, requester, verdict),
         }
-        sys::memory::give_back();
+        sys::memory::release_unused();
         self.respond(requester, &verdict);
     }
 
     /// The new configuration, or why its text would be refused. Stores the differences in `verdict`.
-    fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<Read, String> {
+    fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<LoadedConfig, String> {
         let read = reading::read(&self.options.config, &self.options)?;
         let Difference { text, changes } = self.reload_state.difference_to(&read.sources);
         (verdict.difference, verdict.changes) = (text, changes);

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use control::supervisor::{Address, Death, ToRole};
+use control::supervisor::{Address, UnplannedExit, ToRole};
 use keepalived_conf::model::Model;
 use process::restart::{Policy, Restarts};
 use sys::event_loop::{EventLoop, Interest};
@@ -84,7 +84,7 @@ pub(super) struct Role {
     /// The last process crashed or was replaced, and may have left objects in the kernel.
     pub(super) died: bool,
     /// How and when the last process died, for the journal of the next one.
-    pub(super) death: Option<Death>,
+    pub(super) death: Option<UnplannedExit>,
     /// Why a reload was refused, until a process of this role has acknowledged it.
     refused: Option<String>,
     /// The role's status text for the service manager.

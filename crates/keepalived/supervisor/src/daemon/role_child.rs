@@ -198,7 +198,7 @@ impl Process {
 
     /// Whether the process counts as exited, because it has been dying for too long.
     pub(super) fn is_stuck(&mut self, now: u64) -> bool {
-        if self.abandon_at.is_none() && self.can_be_abandoned() && self.child.process.is_ending() {
+        if self.abandon_at.is_none() && self.can_be_abandoned() && self.child.process.is_exiting() {
             self.abandon_at = Some(now + EXIT_TIMEOUT.as_nanos() as u64);
         }
         self.abandon_at.is_some_and(|at| at <= now)

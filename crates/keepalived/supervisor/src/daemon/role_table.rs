@@ -9,7 +9,7 @@ use control::supervisor::{Address, SupervisorRequest};
 use keepalived_conf::api_settings::ApiSettings;
 use keepalived_conf::model::announcement::{ANNOUNCED, SERVICE};
 use keepalived_conf::model::global::ProcessNames;
-use keepalived_conf::model::{Model, Outside};
+use keepalived_conf::model::{Model, HostData};
 use keepalived_conf::passing::{self, Share};
 use sys::event_loop::Token;
 
@@ -48,7 +48,7 @@ pub(crate) struct RoleSpec {
     /// Writes the role's part of a configuration. Only the role reads it.
     pub(crate) write_config: fn(&Model, &mut dyn Write) -> io::Result<()>,
     /// Updates the role's part of a configuration with new lookup results.
-    pub(crate) update_config: fn(&[u8], &Outside, &mut dyn Write) -> io::Result<()>,
+    pub(crate) update_config: fn(&[u8], &HostData, &mut dyn Write) -> io::Result<()>,
     /// The addresses that the supervisor listens on for the role. Ports below 1024 need privileges, and the sockets
     /// stay open while the role restarts.
     pub(crate) listen_addresses: fn(&Model, &Paths) -> Vec<Address>,
@@ -92,7 +92,7 @@ static ROLES: [RoleSpec; 5] = [
                 || !model.bfd_instances.is_empty()
         },
         write_config: |model, to| passing::encode(model, Share::Failover, to),
-        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Failover, to),
+        update_config: |bytes, host, to| passing::replace_host_data(bytes, host, Share::Failover, to),
         listen_addresses: |model, _| {
             let interfaces: &[&str] =
                 if model.announcements.is_empty() { &[] } else { &[SERVICE, ANNOUNCED] };
@@ -100,7 +100,7 @@ static ROLES: [RoleSpec; 5] = [
         },
         may_request: |_| false,
         remove_leftovers: |configuration, store, keep| {
-            failover::take_away(configuration, store, keep.addresses)
+            failover::remove_leftovers(configuration, store, keep.addresses)
         },
     },
     RoleSpec {
@@ -124,11 +124,11 @@ static ROLES: [RoleSpec; 5] = [
                 || sync.as_ref().is_some_and(|sync| sync.instance.is_none())
         },
         write_config: |model, to| passing::encode(model, Share::Balancer, to),
-        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Balancer, to),
+        update_config: |bytes, host, to| passing::replace_host_data(bytes, host, Share::Balancer, to),
         listen_addresses: |_, _| Vec::new(),
         may_request: |_| false,
         remove_leftovers: |configuration, store, keep| {
-            ipvs::take_away(configuration, store, keep.services)
+            ipvs::remove_virtual_servers(configuration, store, keep.services)
         },
     },
     RoleSpec {
@@ -165,9 +165,9 @@ static ROLES: [RoleSpec; 5] = [
         resumes_with_own_configuration: false,
         is_on_demand: false,
         only_option: None,
-        is_wanted: |model| model.global.snmp.is_wanted(),
-        write_config: |model, to| passing::encode(model, Share::Shown, to),
-        update_config: |bytes, host, to| passing::encode_anew(bytes, host, Share::Shown, to),
+        is_wanted: |model| model.global.snmp.is_enabled(),
+        write_config: |model, to| passing::encode(model, Share::Redacted, to),
+        update_config: |bytes, host, to| passing::replace_host_data(bytes, host, Share::Redacted, to),
         listen_addresses: |_, _| Vec::new(),
         may_request: |request| {
             matches!(

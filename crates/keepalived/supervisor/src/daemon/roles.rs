@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use control::supervisor::{Death, FromRole, IPVS, Launch, Options as LaunchOptions};
+use control::supervisor::{UnplannedExit, FromRole, IPVS, Launch, Options as LaunchOptions};
 use notify::channels::hold_fifo;
 use process::restart::Decision;
 use sys::caps::{self, Capability};
@@ -393,7 +393,7 @@ impl Supervisor {
         let how = exit_status
             .map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string());
         log::error!("the {} role died: {how}", kind.name);
-        role.death = Some(Death { at: control::Timestamp::now(), how });
+        role.death = Some(UnplannedExit { at: control::Timestamp::now(), how });
         self.presume_no_ipvs(kind);
         if self.options.no_respawn && !kind.is_on_demand {
             log::error!("not restarting it (--dont-respawn)");

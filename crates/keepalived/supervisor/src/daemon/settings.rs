@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keepalived_conf::model::webhook::Webhooks;
-use keepalived_conf::model::{Command, Model, Outside};
+use keepalived_conf::model::{Command, Model, HostData};
 use notify::resolve::{policy, user_name};
 use notify::security;
 use notify::settings::ScriptCommand;
@@ -148,7 +148,7 @@ impl Settings {
     }
 
     /// Applies new lookup results.
-    pub(crate) fn renew(&mut self, host: &Outside) {
+    pub(crate) fn renew(&mut self, host: &HostData) {
         self.api_group_id = self.api_group.as_ref().and_then(|name| group_id(name, host));
     }
 
@@ -158,7 +158,7 @@ impl Settings {
     }
 }
 
-fn group_id(name: &str, host: &Outside) -> Option<u32> {
+fn group_id(name: &str, host: &HostData) -> Option<u32> {
     host.groups.get(name).copied().flatten()
 }
 

@@ -102,7 +102,7 @@ impl Listener {
                     // At boot the address may be added later, and only the MASTER has a virtual IP.
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                         log::warn!("{}: this machine does not have the address yet", address.ip());
-                        sys::accept::listen_ahead(*address)?
+                        sys::accept::listen_nonlocal(*address)?
                     }
                     bound => bound?,
                 };

@@ -34,7 +34,7 @@ use super::role_child::Process;
 use super::role_table::RoleKind;
 use super::{KEEPALIVED, Supervisor, queries};
 use crate::options::{Action, parse};
-use crate::reading::{self, Read, Text};
+use crate::reading::{self, LoadedConfig, ConfigText};
 
 /// The maximum size of the accepted errors in the handover message. JSON may need six bytes for each byte.
 const MAX_ERROR_BYTES: usize = 100_000;
@@ -115,7 +115,7 @@ impl HandoverMessage for Predecessor {
 
 impl Predecessor {
     /// Takes the text of the active configuration. Only the first call succeeds.
-    pub(super) fn configuration(&self) -> Option<Text> {
+    pub(super) fn configuration(&self) -> Option<ConfigText> {
         sys::inherited::take(self.configuration)
             .and_then(|file| upgrade::unseal(&file.into(), Format::Handover))
             .inspect_err(|error| {
@@ -269,7 +269,7 @@ impl Supervisor {
     }
 
     /// The configuration that the installed binary would run, or why an upgrade is impossible now.
-    fn check_upgradable(&self) -> Result<Read, String> {
+    fn check_upgradable(&self) -> Result<LoadedConfig, String> {
         let is_late = self.roles.iter().any(|role| role.applied.is_some());
         if self.stopping || self.reloading.is_some() || is_late {
             return Err("the daemon is stopping or reloading; try again".to_owned());
@@ -386,7 +386,7 @@ mod tests {
         assert_eq!(json!(inherited), serde_json::from_str::<Value>(&message).unwrap());
 
         let configuration = fixture("failover-upgrade/configuration.json");
-        let text: Text = serde_json::from_str(&configuration).unwrap();
+        let text: ConfigText = serde_json::from_str(&configuration).unwrap();
         assert_eq!(text.files[0].text, fixture("configuration/keepalived.conf"));
         let read = reading::read_again(text, &Options::default()).unwrap();
         assert_eq!((read.refusal(), read.model.vrrp[0].name.text.as_str()), (None, "WEB"));

@@ -129,7 +129,7 @@ impl Change {
         let size =
             |it: &Entry| [&it.old, &it.new].into_iter().flatten().map(|it| it.bytes().len()).max();
         let sizes = self.0.iter().map(|(path, it)| (path.as_path(), size(it).unwrap_or(0)));
-        sys::fsafe::check_room(sizes)
+        sys::fsafe::check_space(sizes)
             .map_err(|(path, error)| format!("cannot write {}: {error}", path.display()))
     }
 

@@ -18,7 +18,7 @@ use proxy_master::{Invocation, RunningMaster};
 use sorting::Arrange as _;
 use supervisor::names::MachineNames;
 use supervisor::reading;
-use supervisor::reading::Text;
+use supervisor::reading::ConfigText;
 
 use super::change::{self, Files, Loaded};
 use super::probes::{self, Endpoints};
@@ -76,7 +76,7 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
     let masters = RunningMaster::all().map_err(|it| format!("cannot query the proxy: {it}"))?;
     let running = match api::running(api) {
         Ok(running) => Some(running),
-        Err(error) if error.nobody_listens() => None,
+        Err(error) if error.is_daemon_absent() => None,
         Err(error) => return Err(error.to_string()),
     };
     let mut proxies = running.iter().flat_map(|it| &it.status.proxies).filter(|it| !it.stopping);
@@ -129,7 +129,7 @@ impl Service {
     }
 
     fn of_daemon(running: api::Running) -> Result<Self, String> {
-        let text = Text::of_daemon(running.status.daemon.pid)
+        let text = ConfigText::of_daemon(running.status.daemon.pid)
             .map_err(|error| format!("cannot read the daemon's configuration: {error}"))?
             .ok_or("the running daemon is too old for this command: run standfast upgrade there")?;
         let folders = text.patterns().filter_map(folder_of_pattern).collect();

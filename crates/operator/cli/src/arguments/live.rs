@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use control::Timestamp;
 use control::recent::Query;
-use control::requests::Choice;
+use control::requests::RequestFilter;
 use inspect::api::{Daemon, duration};
 use inspect::terminal::Color;
 
@@ -71,13 +71,13 @@ impl TailOptions {
         if let Some((_, option, reason)) = live_only.iter().find(|(is_given, ..)| *is_given) {
             return Some(Err(format!("{option} cannot be used with --since: {reason}")));
         }
-        let Choice { frontend, backend, server, status, path, .. } = self.choice();
+        let RequestFilter { frontend, backend, server, status, path, .. } = self.choice();
         Some(Ok(Query { since, frontend, backend, server, status, path }))
     }
 
-    pub(crate) fn choice(&self) -> Choice {
+    pub(crate) fn choice(&self) -> RequestFilter {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        Choice {
+        RequestFilter {
             frontend: self.frontend.clone(),
             backend: self.backend.clone(),
             server: self.server.clone(),

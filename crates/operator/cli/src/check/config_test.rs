@@ -4,13 +4,13 @@ use std::io::Write;
 use std::path::Path;
 
 use findings::{Public, render};
-use inspect::configuration::judge;
+use inspect::configuration::check_keepalived_conf;
 use keepalived_conf::diagnostic::{Class, Diagnostic, Language};
 use keepalived_conf::verdict;
 use supervisor::machine::ThisMachine;
 use supervisor::options::Options;
 use supervisor::reading;
-use supervisor::reading::Opened;
+use supervisor::reading::ConfigFiles;
 use sys::logging::is_journal;
 
 /// Checks the file that the options name.
@@ -26,13 +26,13 @@ pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
             }
         },
     };
-    for text in options.not_honoured.iter() {
+    for text in options.ignored.iter() {
         let _ = writeln!(out, "{text}");
     }
     if !options.unexpected.is_empty() {
         let _ = writeln!(out, "Unexpected argument(s): {}", options.unexpected.join(" "));
     }
-    let opened = match Opened::new(&options.config) {
+    let opened = match ConfigFiles::new(&options.config) {
         Ok(opened) => opened,
         Err(error) => {
             let _ = writeln!(out, "Unable to read {}: {error}", options.config.display());
@@ -46,7 +46,7 @@ pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
         return verdict::CANNOT_RUN;
     }
     let load = reading::load_options(options.config_id.as_deref(), options.all_includes);
-    let checked = judge(opened.path(), opened.load(&load), &ThisMachine::default());
+    let checked = check_keepalived_conf(opened.path(), opened.load(&load), &ThisMachine::default());
     let sources = &checked.loaded.sources;
     let (public, is_logged) =
         (Public::new(sources), log.is_some() || is_journal(std::io::stderr()));

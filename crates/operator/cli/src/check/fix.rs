@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use control::daemon::Status;
 use control::difference::{compare, unified};
-use findings::render::shown;
+use findings::render::mask_lines;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
 use inspect::configuration::{Checked, Texts};
@@ -84,7 +84,7 @@ fn apply_fixes(
             if let Some(file) = &node.proxy {
                 plan.gather(&file.findings, &file.sources);
             }
-            if let Some(both) = &node.together {
+            if let Some(both) = &node.combined {
                 plan.gather(&both.findings, &both.sources);
             }
         }
@@ -175,7 +175,7 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
 
 /// The diff of a file, with passwords masked.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
-    let (before, after) = (shown::<diagnose::Both>(before), shown::<diagnose::Both>(after));
+    let (before, after) = (mask_lines::<diagnose::Both>(before), mask_lines::<diagnose::Both>(after));
     let [old, new] = [&before, &after].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
     let show = |line: &str| match line.strip_suffix('\n') {
         Some(line) => line.to_owned(),

@@ -4,7 +4,7 @@ use std::io;
 
 use control::daemon::{Event, History};
 use inspect::api::encoded;
-use process::output::harmless;
+use process::output::escape_controls;
 
 use super::{Api, Error, local_time};
 
@@ -39,18 +39,18 @@ fn print_all(
     api.follow(&format!("/v1/events?after=0&{name}"), |data| {
         print(&serde_json::from_slice(data.as_bytes())?, json, out)
     })?;
-    Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned()))
+    Err(Error::Unattainable("the daemon has stopped, or was upgraded".to_owned()))
 }
 
 fn print(event: &Event, json: bool, out: &mut dyn io::Write) -> Result<(), Error> {
     let record = &event.record;
     if json {
-        writeln!(out, "{}", harmless(&serde_json::to_string(event)?))?;
+        writeln!(out, "{}", escape_controls(&serde_json::to_string(event)?))?;
     } else {
-        writeln!(out, "{}  {}", local_time(record.time), harmless(&record.message))?;
+        writeln!(out, "{}  {}", local_time(record.time), escape_controls(&record.message))?;
         for (label, text) in [("because", &record.cause), ("hint", &record.hint)] {
             if let Some(text) = text {
-                writeln!(out, "    {label}: {}", harmless(text))?;
+                writeln!(out, "    {label}: {}", escape_controls(text))?;
             }
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn explain(
                 write_part(head, &names);
             }
             for server in &backend.servers {
-                if server.answers_to(&backend.name, name) {
+                if server.matches_name(&backend.name, name) {
                     let since = local_time(server.since(now));
                     let head = match &*server.state {
                         "no check" => {
@@ -75,7 +75,7 @@ pub(super) fn explain(
             }
         }
         let requested = |backend: &&Backend| {
-            let is_named = |it: &Server| it.answers_to(&backend.name, name);
+            let is_named = |it: &Server| it.matches_name(&backend.name, name);
             backend.name == name || backend.servers.iter().any(is_named)
         };
         for backend in proxy.backends.iter().filter(requested) {

@@ -9,7 +9,7 @@ use control::daemon::{HandoverOptions, Status};
 use control::snapshot::State;
 use diagnose::text::drain as text;
 use inspect::api::encoded;
-use process::output::harmless;
+use process::output::escape_controls;
 
 use super::{Api, Error, done, now};
 use crate::arguments::standfast::Handover;
@@ -26,7 +26,7 @@ pub(crate) fn handover(command: &Handover, out: &mut dyn Write) -> Result<String
     let api = daemon.api();
     let post = |action: &str, options: Option<&HandoverOptions>| {
         let target = format!("/v1/instances/{}/{action}", encoded(instance));
-        done(api.ask_steadily("POST", &target, options, TIMEOUT)?.value(&[200])?)
+        done(api.request_idempotent("POST", &target, options, TIMEOUT)?.value(&[200])?)
     };
     if *undo {
         return post("reclaim", None);
@@ -39,7 +39,7 @@ pub(crate) fn handover(command: &Handover, out: &mut dyn Write) -> Result<String
     // After a preemption or during a stop, a node drains without a handover.
     let status: Status = api.read("/v1/status")?;
     if deadline.is_some() || text::together(&status.moving_with(instance)).is_none() {
-        out.write_all(harmless(&post("handover", Some(&options))?).as_bytes())?;
+        out.write_all(escape_controls(&post("handover", Some(&options))?).as_bytes())?;
     }
     wait_until_free(&api, instance, now(), out)
 }
@@ -51,12 +51,12 @@ fn wait_until_free(
     since: Timestamp,
     out: &mut dyn Write,
 ) -> Result<String, Error> {
-    let unknown = |why| Error::InVain(format!("cannot tell whether {name} has drained: {why}"));
+    let unknown = |why| Error::Unattainable(format!("cannot tell whether {name} has drained: {why}"));
     let mut shown: Option<(u64, Instant)> = None;
     loop {
         let status: Status = match api.read("/v1/status") {
             // The daemon's routes were removed when it exited.
-            Err(error) if error.nobody_listens() => {
+            Err(error) if error.is_daemon_absent() => {
                 return Ok(format!("the daemon has exited: this node is free of {name}\n"));
             }
             result => result.map_err(|error| unknown(error.to_string()))?,
@@ -65,7 +65,7 @@ fn wait_until_free(
         let instances = status.moving_with(name);
         if let Some(master) = instances.iter().find(|it| it.state == State::Master) {
             let reason = format!("{} is MASTER on this node again: {}", master.name, master.cause);
-            return Err(Error::InVain(reason));
+            return Err(Error::Unattainable(reason));
         }
         let Some(drain) = text::together(&instances) else {
             return Ok(format!(

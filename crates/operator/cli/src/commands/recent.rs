@@ -1,7 +1,7 @@
 //! Recent failed and slow requests, for `standfast tail --since` and `standfast explain`.
 
 use control::Timestamp;
-use control::proxy::Named;
+use control::proxy::NameMatches;
 use control::recent::{Group, Query, Report};
 use diagnose::text::wrap;
 use inspect::api::encoded;
@@ -34,7 +34,7 @@ pub(crate) fn recent(
 /// Queries the daemon or, if none is running, the proxies.
 fn fetch(api: &Api, query: &Query, local: bool) -> Result<Report, Error> {
     match api.read(&format!("/v1/requests/recent?{}&local={local}", query.parameters(encoded))) {
-        Err(error) if error.nobody_listens() => {
+        Err(error) if error.is_daemon_absent() => {
             Ok(Report::of_node(sys::users::host_name(), query, proxies::recent(query)?, now()))
         }
         Err(Error::Refused(reason)) if reason.starts_with("there is no /v1/") => {
@@ -48,14 +48,14 @@ fn fetch(api: &Api, query: &Query, local: bool) -> Result<Report, Error> {
 }
 
 /// Adds the recent requests to the parts of a proxy that have this name.
-pub(super) fn complete(api: &Api, named: &mut Named, name: &str) -> Result<(), Error> {
+pub(super) fn complete(api: &Api, named: &mut NameMatches, name: &str) -> Result<(), Error> {
     let report = fetch(api, &named.recent_query(name, now()), false)?;
     named.set_recent(name, report);
     Ok(())
 }
 
 /// The rows of `explain` for these parts of a proxy. There are none if nothing has failed or was slow.
-pub(super) fn explain(api: &Api, mut named: Named, name: &str) -> String {
+pub(super) fn explain(api: &Api, mut named: NameMatches, name: &str) -> String {
     let mut out = String::new();
     if let Err(error) = complete(api, &mut named, name) {
         wrap(&mut out, "recent", &format!("not available: {error}"));

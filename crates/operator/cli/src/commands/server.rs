@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use control::overrides::Target;
 use control::server_commands::{Command, Outcome, Verb};
-use inspect::terminal::complain;
-use process::output::harmless;
+use inspect::terminal::print_error;
+use process::output::escape_controls;
 use serde_json::json;
 
 use self::nodes::{Nodes, Refusal, TIMEOUT};
@@ -42,7 +42,7 @@ pub(crate) fn run(action: ServerAction) -> u8 {
             return finish(list::list(&Nodes::of(&scope), name.as_deref(), scope.json));
         }
         ServerAction::Retry { daemon } => {
-            let response = daemon.api().ask("POST", "/v1/ipvs/retry", None::<&()>, TIMEOUT);
+            let response = daemon.api().request("POST", "/v1/ipvs/retry", None::<&()>, TIMEOUT);
             let text = response.and_then(|it| done(it.value(&[200])?));
             return finish(text.map(|text| Finished { text, missed: None }));
         }
@@ -74,7 +74,7 @@ pub(crate) fn run(action: ServerAction) -> u8 {
         invalid => {
             let hint = command.server.as_ref().map(|name| suggestion(&Nodes::of(&scope), name));
             let (reason, hint) = (invalid.err().unwrap_or_default(), hint.unwrap_or_default());
-            complain(&format!("{reason}; for IPVS, give VIRTUAL_SERVER and REAL_SERVER{hint}"));
+            print_error(&format!("{reason}; for IPVS, give VIRTUAL_SERVER and REAL_SERVER{hint}"));
             return USAGE;
         }
     };
@@ -89,10 +89,10 @@ fn finish(result: Result<Finished, Error>) -> u8 {
     match result {
         Ok(Finished { text, missed }) => {
             let status = process::output::print(&text);
-            missed.inspect(|missed| complain(missed)).map_or(status, |_| MISSED)
+            missed.inspect(|missed| print_error(missed)).map_or(status, |_| MISSED)
         }
         Err(error) => {
-            complain(&error);
+            print_error(&error);
             1
         }
     }
@@ -120,7 +120,7 @@ fn change(
         document["drained"] = outcome.error.is_none().into();
     } else if waits {
         let mut out = io::stdout().lock();
-        out.write_all(harmless(&text).as_bytes())?;
+        out.write_all(escape_controls(&text).as_bytes())?;
         wait::wait(&nodes, target, &outcome, &mut out)?;
         text = match outcome.error {
             None => "drained\n".to_owned(),

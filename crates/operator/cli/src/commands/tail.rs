@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use control::requests::{Batch, Choice, Passed, Spent, route};
+use control::requests::{Batch, RequestFilter, CompletedRequest, PhaseDurations, route};
 use control::termination;
 use inspect::api::encoded;
 use inspect::terminal::painted;
@@ -21,7 +21,7 @@ pub(crate) struct TailFormat {
 /// Prints requests until interrupted.
 pub(crate) fn tail(
     api: &Api,
-    choice: &Choice,
+    choice: &RequestFilter,
     format: TailFormat,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
@@ -40,14 +40,14 @@ pub(crate) fn tail(
                 "… {missed} more not shown: requests arrived faster than they could be printed\n"
             )),
         }
-        out.write_all(process::output::harmless(&text).as_bytes())?;
+        out.write_all(process::output::escape_controls(&text).as_bytes())?;
         Ok(out.flush()?)
     };
     let target = format!("/v1/requests?{}", parameters(choice));
     let followed = api.follow(&target, |data| print(serde_json::from_slice(data.as_bytes())?));
     let followed = match followed {
-        Err(error) if error.nobody_listens() => proxies::follow(choice, print, Error::Refused),
-        Ok(()) => Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned())),
+        Err(error) if error.is_daemon_absent() => proxies::follow(choice, print, Error::Refused),
+        Ok(()) => Err(Error::Unattainable("the daemon has stopped, or was upgraded".to_owned())),
         other => other,
     };
     match followed {
@@ -58,7 +58,7 @@ pub(crate) fn tail(
 }
 
 /// Encodes the filter as query parameters.
-fn parameters(choice: &Choice) -> String {
+fn parameters(choice: &RequestFilter) -> String {
     let slower = choice.slower_than_ms.map(|time| time.to_string());
     let all = [
         ("frontend", &choice.frontend),
@@ -76,8 +76,8 @@ fn parameters(choice: &Choice) -> String {
 }
 
 /// The line for a request, followed by its termination state unless it ended normally.
-fn line(passed: &Passed, colour: bool) -> String {
-    let Passed { termination: state, backend, server, .. } = passed;
+fn line(passed: &CompletedRequest, colour: bool) -> String {
+    let CompletedRequest { termination: state, backend, server, .. } = passed;
     let mut text = request_line(passed, colour);
     let meaning = termination::meaning_for(state, backend.is_some(), server.is_some());
     if let Some(meaning) = meaning.filter(|_| !has_ended_normally(passed)) {
@@ -86,12 +86,12 @@ fn line(passed: &Passed, colour: bool) -> String {
     text
 }
 
-fn has_ended_normally(passed: &Passed) -> bool {
+fn has_ended_normally(passed: &CompletedRequest) -> bool {
     passed.termination.starts_with(['-', 'L'])
 }
 
 /// `12:01:02.345  504   5.02 s  198.51.100.7  GET /a  www → api/web2  (server 5.02 s)`
-pub(super) fn request_line(passed: &Passed, colour: bool) -> String {
+pub(super) fn request_line(passed: &CompletedRequest, colour: bool) -> String {
     let Local { hour, minute, second, .. } = Local::of(passed.time.secs());
     let milliseconds = passed.time.subsec_micros() / 1000;
     let status = match (passed.status, &passed.method) {
@@ -126,8 +126,8 @@ pub(super) fn request_line(passed: &Passed, colour: bool) -> String {
 }
 
 /// The phases that took a notable share of the total time.
-fn phases(spent: &Spent) -> String {
-    let Spent { client, queue, connect, server, transfer, total } = *spent;
+fn phases(spent: &PhaseDurations) -> String {
+    let PhaseDurations { client, queue, connect, server, transfer, total } = *spent;
     let all = [
         ("client", client),
         ("queue", queue),
@@ -156,8 +156,8 @@ mod tests {
 
     use super::*;
 
-    fn request() -> Passed {
-        Passed {
+    fn request() -> CompletedRequest {
+        CompletedRequest {
             time: Timestamp::from_micros(1_345_000),
             client: Some(([198, 51, 100, 7], 4000).into()),
             method: Some("GET".into()),
@@ -167,8 +167,8 @@ mod tests {
             server: Some("web2".into()),
             status: Some(200),
             termination: "----".into(),
-            spent: Spent { connect: 1, server: 340, transfer: 4, total: 345, ..Spent::default() },
-            ..Passed::default()
+            spent: PhaseDurations { connect: 1, server: 340, transfer: 4, total: 345, ..PhaseDurations::default() },
+            ..CompletedRequest::default()
         }
     }
 
@@ -178,7 +178,7 @@ mod tests {
         let (_, text) = text.split_once(":01.345  ").expect("the time");
         let rest = "GET /a?id=…  www → api/web2  (server 340 ms)\n";
         assert_eq!(text, format!("200   345 ms  198.51.100.7     {rest}"));
-        let session = Passed {
+        let session = CompletedRequest {
             method: None,
             path: None,
             status: None,
@@ -191,29 +191,29 @@ mod tests {
 
     #[test]
     fn abnormal_termination_is_explained() {
-        let spent = Spent { server: 5000, total: 5000, ..Spent::default() };
-        let late = Passed { status: Some(504), termination: "sH--".into(), spent, ..request() };
-        let text = line(&Passed { retries: 1, ..late }, true);
+        let spent = PhaseDurations { server: 5000, total: 5000, ..PhaseDurations::default() };
+        let late = CompletedRequest { status: Some(504), termination: "sH--".into(), spent, ..request() };
+        let text = line(&CompletedRequest { retries: 1, ..late }, true);
         assert!(text.contains("\x1b[1;31m504\x1b[0m   5.00 s"), "{text}");
         assert!(text.contains("(server 5.00 s, 1 retry)\n"), "{text}");
         let why = "the server did not respond in time; the client got 504 (sH--)\n";
         assert!(text.ends_with(why), "{text}");
-        let down = Passed { status: Some(503), termination: "SC--".into(), ..request() };
+        let down = CompletedRequest { status: Some(503), termination: "SC--".into(), ..request() };
         assert!(line(&down, false).contains("refused the connection"));
-        let unserved = Passed { server: None, ..down };
+        let unserved = CompletedRequest { server: None, ..down };
         let text = line(&unserved, false);
         assert!(text.ends_with("the backend had no available server (SC--)\n"), "{text}");
-        let text = line(&Passed { backend: None, ..unserved }, false);
+        let text = line(&CompletedRequest { backend: None, ..unserved }, false);
         assert!(text.ends_with("the frontend selected no backend (SC--)\n"), "{text}");
     }
 
     #[test]
     fn filter_is_encoded_as_query_parameters() {
-        let choice = Choice {
+        let choice = RequestFilter {
             client: Some("2001:db8::/32".into()),
             slower_than_ms: Some(500),
             values: true,
-            ..Choice::default()
+            ..RequestFilter::default()
         };
         let expected = "slower_than_ms=500&client=2001%3Adb8%3A%3A%2F32&values=true";
         assert_eq!(parameters(&choice), expected);

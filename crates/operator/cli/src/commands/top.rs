@@ -100,7 +100,7 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
                 }
             }
             Err(TryRecvError::Disconnected) => {
-                return Err(Error::InVain(
+                return Err(Error::Unattainable(
                     "the thread that collects the statistics has exited".to_owned(),
                 ));
             }
@@ -150,7 +150,7 @@ fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
 fn take_sample(api: &Api) -> Result<Sample, Error> {
     let (status, nodes) = match api.read::<Status>("/v1/status") {
         Ok(status) => (status, api.read::<Nodes>("/v1/nodes")?),
-        Err(error) if error.nobody_listens() => match proxies::running() {
+        Err(error) if error.is_daemon_absent() => match proxies::running() {
             proxies if !proxies.is_empty() => without_daemon(proxies),
             _ => return Err(error),
         },

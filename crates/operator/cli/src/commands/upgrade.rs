@@ -20,7 +20,7 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     // Other users and other containers do not see the process.
     let is_visible = || std::fs::read_link(format!("/proc/{}/exe", before.pid)).is_ok();
     let was_visible = is_visible();
-    match api.ask("POST", "/v1/upgrade", Some(&json!({})), TIMEOUT) {
+    match api.request("POST", "/v1/upgrade", Some(&json!({})), TIMEOUT) {
         Ok(response) => {
             let Upgrade { version, refused } = response.value(&[200, 422])?;
             if let Some(reason) = refused {
@@ -35,7 +35,7 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     }
     // Not `read`: after an interrupted request, that waits for a successor even if the daemon has stopped.
     let state = || {
-        let response = api.ask("GET", "/v1/status", None::<&()>, TIMEOUT);
+        let response = api.request("GET", "/v1/status", None::<&()>, TIMEOUT);
         response.and_then(|it| it.value::<Status>(&[200])).map(|status| status.daemon)
     };
     let until = Instant::now() + TIMEOUT;
@@ -52,15 +52,15 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
                     "upgrade failed, version {} keeps running: see the daemon's log",
                     now.version
                 );
-                return Err(Error::InVain(text));
+                return Err(Error::Unattainable(text));
             }
         }
-        if was_visible && !is_visible() && state().is_err_and(|error| error.nobody_listens()) {
-            return Err(Error::InVain("the daemon has stopped; see its log".to_owned()));
+        if was_visible && !is_visible() && state().is_err_and(|error| error.is_daemon_absent()) {
+            return Err(Error::Unattainable("the daemon has stopped; see its log".to_owned()));
         }
         sleep(POLL_INTERVAL);
     }
-    Err(Error::InVain("the new version does not respond; see the daemon's log".to_owned()))
+    Err(Error::Unattainable("the new version does not respond; see the daemon's log".to_owned()))
 }
 
 fn all_roles_run(daemon: &Daemon) -> bool {

@@ -152,7 +152,7 @@ impl Report {
             Disposition::Closed => facts.push(("closed".to_owned(), String::new())),
             Disposition::Response { head, body } => {
                 let headers: Vec<_> =
-                    head.fields().map(|(name, value)| (lossy(name), lossy(value))).collect();
+                    head.headers().map(|(name, value)| (lossy(name), lossy(value))).collect();
                 facts.push(("status".to_owned(), head.status().to_string()));
                 let fields = headers.iter();
                 facts.extend(fields.map(|(name, value)| (format!("header {name}"), value.clone())));

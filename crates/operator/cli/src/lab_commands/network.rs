@@ -11,7 +11,7 @@ use inspect::configuration::Checked;
 use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Instance, Model};
 use keepalived_conf::tree::{Item, Words};
-use lab::own::{File, Guard, Own};
+use lab::own::{File, Ownership, UserSetup};
 
 /// The number of networks in the lab.
 const LINKS: usize = 2;
@@ -22,7 +22,7 @@ const MAX_FILES: usize = 500;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads the files. Returns the test network, and a description of how it differs from the real one.
-pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
+pub(super) fn plan(paths: &[PathBuf]) -> Result<(UserSetup, String), String> {
     let scope = inspect::configuration::Scope {
         elsewhere: true,
         ..inspect::configuration::Scope::default()
@@ -39,7 +39,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         [_, _] => {}
         _ => return Err("the lab supports the files of at most two nodes".to_owned()),
     }
-    let mut own = Own { links: 1, ..Own::default() };
+    let mut own = UserSetup { links: 1, ..UserSetup::default() };
     let mut notes = Vec::new();
     for (index, checked) in nodes.iter().enumerate() {
         let Some(file) = &checked.failover else { continue };
@@ -136,7 +136,7 @@ fn rename(items: &mut [Item], names: &[String]) {
 }
 
 /// Collects the addresses that the nodes and the servers need.
-fn addresses(nodes: &[&Checked], own: &mut Own) {
+fn addresses(nodes: &[&Checked], own: &mut UserSetup) {
     let models: Vec<&Model> =
         nodes.iter().filter_map(|it| it.failover.as_ref()).map(|it| &it.model).collect();
     for model in &models {
@@ -151,7 +151,7 @@ fn addresses(nodes: &[&Checked], own: &mut Own) {
             }
         }
     }
-    let is_shared = |ip: IpAddr, own: &Own| own.virtual_ips.iter().any(|(_, it)| *it == ip);
+    let is_shared = |ip: IpAddr, own: &UserSetup| own.virtual_ips.iter().any(|(_, it)| *it == ip);
     for (index, model) in models.iter().enumerate() {
         let names = interfaces(model);
         for instance in &model.vrrp {
@@ -201,7 +201,7 @@ fn addresses(nodes: &[&Checked], own: &mut Own) {
 
 /// Assigns the first two peers to the nodes, by address if possible and otherwise in order. Sets `localpeer`, because
 /// the lab's host names differ from the real ones.
-fn peers(config: &Config, own: &mut Own) {
+fn peers(config: &Config, own: &mut UserSetup) {
     for section in &config.peers {
         for (index, peer) in section.peers.iter().take(own.nodes.len()).enumerate() {
             let Host::Ip(ip) = peer.address.host else { continue };
@@ -271,7 +271,7 @@ fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec
             let Ok(text) = fs::read_to_string(entry.path()) else { continue };
             let guard = lacking(&entry.path(), 0o004).or_else(|| closed.clone());
             // A script must be runnable, whichever user owns this copy.
-            let guard = guard.as_ref().filter(|_| !text.starts_with("#!")).map(Guard::from);
+            let guard = guard.as_ref().filter(|_| !text.starts_with("#!")).map(Ownership::from);
             found.push(File { path: target, text, guard });
         }
     }

@@ -123,7 +123,7 @@ pub(super) async fn stream(
     let (sender, batches) = channel(QUEUE_LENGTH);
     let mut stored = Vec::new();
     for (role, name) in ROLES.into_iter().enumerate() {
-        let (records, events) = Events::of(&console.link.roles, name, position.0[role]).await;
+        let (records, events) = Events::subscribe(&console.link.roles, name, position.0[role]).await;
         stored.extend(records.into_iter().map(|record| (role, record)));
         tokio::task::spawn_local(follow(Rc::clone(console), role, events, sender.clone()));
     }
@@ -235,10 +235,10 @@ impl Filter {
     pub(crate) fn of(name: &str, balancing: Option<&Balancing>) -> Self {
         let mut servers = Vec::new();
         for v in balancing.iter().flat_map(|all| &all.virtual_servers) {
-            if v.answers_to(name) {
+            if v.matches_name(name) {
                 servers.push(Server::new(v, None));
             }
-            let real = v.real_servers.iter().filter(|r| r.answers_to(name));
+            let real = v.real_servers.iter().filter(|r| r.matches_name(name));
             servers.extend(real.map(|r| Server::new(v, Some(r))));
         }
         Self { name: Some(name.to_owned()), servers }

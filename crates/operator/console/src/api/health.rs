@@ -1,7 +1,7 @@
 //! The health of this node, for load balancers and monitoring.
 
 use control::daemon::{Health, RoleState, Status};
-use control::snapshot::{Item, Reach, Snapshot, State};
+use control::snapshot::{Item, AnnouncementState, Snapshot, State};
 
 use crate::request::Response;
 
@@ -16,7 +16,7 @@ pub(crate) fn response(mut problems: Vec<String>, shows_problems: bool) -> Respo
 
 /// The problems that keep this node from serving.
 pub(crate) fn of_node(status: &Status) -> Vec<String> {
-    let mut problems: Vec<String> = status.daemon.idleness().into_iter().collect();
+    let mut problems: Vec<String> = status.daemon.idle_warning().into_iter().collect();
     for role in status.daemon.roles.iter().filter(|role| role.name != "console") {
         match role.state {
             RoleState::Running => {}
@@ -45,7 +45,7 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         }
     }
     for it in status.failover.iter().flat_map(|snapshot| &snapshot.announcements) {
-        if it.state == Reach::Withdrawn && !it.faults.is_empty() {
+        if it.state == AnnouncementState::Withdrawn && !it.faults.is_empty() {
             problems.push(format!("{} is withdrawn: {}", it.name, it.faults.join("; ")));
         }
         if let Some(reason) = &it.unheard {
@@ -75,7 +75,7 @@ pub(crate) fn of_instance(routers: Option<&Snapshot>, name: &str) -> Vec<String>
     let mut instances = routers.iter().flat_map(|snapshot| &snapshot.instances);
     let mut announcements = routers.iter().flat_map(|snapshot| &snapshot.announcements);
     if let Some(found) = announcements.find(|it| it.name == name) {
-        let is_announced = found.state == Reach::Announced;
+        let is_announced = found.state == AnnouncementState::Announced;
         return if is_announced { Vec::new() } else { vec![format!("{name} is not announced")] };
     }
     match instances.find(|instance| instance.name == name) {
@@ -89,7 +89,7 @@ pub(crate) fn of_instance(routers: Option<&Snapshot>, name: &str) -> Vec<String>
 mod tests {
     use control::balancing::{Balancing, RealServer, Service, VirtualServer, Weight};
     use control::daemon::{Daemon, Role};
-    use control::snapshot::{Barrier, Instance};
+    use control::snapshot::{DroppingRule, Instance};
 
     use super::*;
 
@@ -144,7 +144,7 @@ mod tests {
             assert_eq!(response(of_node(&node(state, role)), true).status, expected);
         }
         let mut firewalled = node(State::Master, RoleState::Running);
-        firewalled.failover.as_mut().unwrap().instances[0].barriers.push(Barrier::default());
+        firewalled.failover.as_mut().unwrap().instances[0].barriers.push(DroppingRule::default());
         assert_eq!(response(of_node(&firewalled), true).status, 503);
         let mut without_address = node(State::Master, RoleState::Running);
         let missing = Item { set: false, ..Item::default() };

@@ -69,7 +69,7 @@ pub(crate) fn text(status: &Status, nodes: &Nodes) -> String {
         let mut announced =
             text.gauge("announced", "1 if this node announces the instance to the routers");
         for it in &snapshot.announcements {
-            announced.add(&[("announce_instance", &it.name)], u8::from(it.is_heard()));
+            announced.add(&[("announce_instance", &it.name)], u8::from(it.reaches_routers()));
         }
         let mut missing =
             text.gauge("announce_addresses_missing", "Addresses missing on an announced instance");
@@ -338,7 +338,7 @@ mod tests {
     use control::daemon::{Daemon, Role};
     use control::overview::{Node, Problem};
     use control::proxy::{PeerLink, ProxyStatus};
-    use control::snapshot::{Announcement, Reach, Tracker};
+    use control::snapshot::{Announcement, AnnouncementState, Tracker};
 
     use super::*;
 
@@ -466,7 +466,7 @@ mod tests {
         for (unheard, value) in [(None, 1), (Some("bgpd does not run".to_owned()), 0)] {
             let mut status = full_status();
             let web = &mut status.failover.as_mut().unwrap().announcements[0];
-            (web.state, web.unheard) = (Reach::Announced, unheard);
+            (web.state, web.unheard) = (AnnouncementState::Announced, unheard);
             assert!(text(&status).contains(&format!(r#"{{announce_instance="w"}} {value}"#)));
         }
     }

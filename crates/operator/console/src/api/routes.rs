@@ -7,7 +7,7 @@ use control::api::{Reply, Request as Common, ServerRequest};
 use control::balancing::ALL;
 use control::daemon::{Configuration, Daemon, Done, Event, Found, History, Upgrade, Verdict};
 use control::overrides::Target;
-use control::proxy::{Named, ProxyReply, ProxyRequest};
+use control::proxy::{NameMatches, ProxyReply, ProxyRequest};
 use control::server_commands::{GroupServers, NodeServers, Verb};
 use control::snapshot::Instance;
 use control::supervisor::SupervisorRequest;
@@ -227,7 +227,7 @@ async fn dispatch(
             match cached.status.find(&name) {
                 Ok(found) => Response::json(200, &found),
                 Err(reason) => {
-                    let named = Named::among(&cached.status.proxies, &name);
+                    let named = NameMatches::find(&cached.status.proxies, &name);
                     let mut named = named.ok_or_else(|| Problem::new(404, reason))?;
                     let right = access::right(client, &request.head, &console.tokens.borrow())?;
                     let query = named.recent_query(&name, overrides::now());
@@ -250,7 +250,7 @@ async fn dispatch(
         Endpoint::Requests => {
             let choice = tail::choice(request)?;
             let tokens = console.tokens.borrow().clone();
-            if choice.tells_secrets()
+            if choice.may_reveal_secrets()
                 && access::right(client, &request.head, &tokens)? < Right::Change
             {
                 let reason = "`values`, `condition` and a `path` with parameters can reveal secrets that clients send";
@@ -463,7 +463,7 @@ async fn stored(console: &Console) -> Result<Vec<Event>, Problem> {
     let mut events = Vec::new();
     for role in ROLES {
         let Some(mut connection) = console.link.roles.connect(role).await? else { continue };
-        match connection.ask(&Common::History { subject: None }).await? {
+        match connection.request(&Common::History { subject: None }).await? {
             Reply::Records(records) => {
                 let of_role = |record| Event { role: role.to_owned(), record };
                 events.extend(records.into_iter().map(of_role));

@@ -92,7 +92,7 @@ pub(crate) async fn accept_local(listener: UnixListener, console: Rc<Console>) {
                 let is_owner = user.is_some_and(|it| it.uid() == 0 || it.uid() == console.owner);
                 let by = user.map_or_else(String::new, |user| {
                     let pid = user.pid().and_then(|pid| pid.try_into().ok());
-                    sys::users::who(pid.unwrap_or(0), user.uid())
+                    sys::users::describe_process_user(pid.unwrap_or(0), user.uid())
                 });
                 let mut connection = Connection::new(Box::new(stream), by);
                 match SlotGuard::take(&console, Client::Local { is_owner }, None) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use control::link::Connection as ProxyConnection;
 use control::proxy::{ProxyReply, ProxyRequest};
-use control::requests::{Batch, Choice};
+use control::requests::{Batch, RequestFilter};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
@@ -26,7 +26,7 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Parses the filter from the parameters of a request.
-pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
+pub(crate) fn choice(request: &Request) -> Result<RequestFilter, Problem> {
     let [frontend, backend, server, status, slower, path, client, condition, values] = request
         .parameters([
             "frontend",
@@ -47,7 +47,7 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
         Some(_) => return Err(Problem::new(400, "`values` must be true or false")),
     };
     let slower_than_ms = slower_than_ms.map_err(invalid)?;
-    Ok(Choice {
+    Ok(RequestFilter {
         frontend,
         backend,
         server,
@@ -62,7 +62,7 @@ pub(crate) fn choice(request: &Request) -> Result<Choice, Problem> {
 
 /// A client that follows requests.
 pub(crate) struct Tail {
-    choice: Choice,
+    choice: RequestFilter,
     /// The proxies that have started to stream.
     open: Vec<RequestStream>,
     slot: FollowerSlot,
@@ -75,7 +75,7 @@ impl Tail {
     pub(crate) async fn new(
         console: &Console,
         client: Client,
-        choice: Choice,
+        choice: RequestFilter,
     ) -> Result<Self, Problem> {
         let slot = FollowerSlot::take(console, client)?;
         let open = connect(console, &choice, &[]).await?;
@@ -89,7 +89,7 @@ impl Tail {
 /// Subscribes to the requests of all proxies that are not in `known`.
 async fn connect(
     console: &Console,
-    choice: &Choice,
+    choice: &RequestFilter,
     known: &[u32],
 ) -> Result<Vec<RequestStream>, Problem> {
     let (mut found, mut refused) = (Vec::new(), None);
@@ -132,7 +132,7 @@ pub(super) async fn stream(
 /// Forwards the requests of all proxies, including those that start later, until the client disconnects.
 async fn follow(
     console: Rc<Console>,
-    choice: Choice,
+    choice: RequestFilter,
     mut open: Vec<RequestStream>,
     to: Sender<Batch>,
 ) {
@@ -158,7 +158,7 @@ async fn follow(
 async fn forward(mut proxy: ProxyConnection, to: Sender<Batch>) {
     loop {
         let reply = tokio::select! {
-            reply = proxy.reply_by(ProxyReply::parse) => reply,
+            reply = proxy.reply_with(ProxyReply::parse) => reply,
             () = to.closed() => return,
         };
         let Ok(ProxyReply::Requests(batch)) = reply else { return };

@@ -46,7 +46,7 @@ async fn fetch(console: Rc<Console>, latest: watch::Sender<Latest>) {
     loop {
         if let Ok(Some(mut role)) = console.link.roles.connect(FAILOVER).await {
             // After a minute without a message, the role responds with an error and closes the connection.
-            while role.say(&request).await.is_ok()
+            while role.send(&request).await.is_ok()
                 && let Ok(Reply::DrainMessage(message)) = role.reply().await
             {
                 let json = serde_json::to_vec(&message).unwrap_or_default();

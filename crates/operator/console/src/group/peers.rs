@@ -136,7 +136,7 @@ async fn follow_vrrp(console: Rc<Console>) {
     let mut pause = RETRY[0];
     loop {
         if let Ok(Some(mut role)) = console.link.roles.connect(FAILOVER).await
-            && role.say(&Request::Events { after: 0 }).await.is_ok()
+            && role.send(&Request::Events { after: 0 }).await.is_ok()
         {
             while let Ok(reply) = role.reply().await {
                 pause = RETRY[0];

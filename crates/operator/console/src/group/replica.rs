@@ -79,7 +79,7 @@ async fn apply(console: &Console, change: &Change) -> Result<Applied, Failure> {
         // A balancer that is not running reads the store when it starts.
         let reply = console.link.roles.role(BALANCER, &ServerRequest::Overrides);
         let refused =
-            match timeout(BALANCER_TIMEOUT, reply).await.unwrap_or(Err(control::link::Error::Late))
+            match timeout(BALANCER_TIMEOUT, reply).await.unwrap_or(Err(control::link::Error::RoleTimeout))
             {
                 Ok(Some(Reply::Error(reason))) => Some(reason),
                 Ok(Some(Reply::Done(text))) => {
@@ -105,14 +105,14 @@ async fn request(
     let mut connection = match process.take() {
         Some(connection) => connection,
         None => {
-            let connection = console.link.roles.connect_by(SupervisorRequest::OverrideStore).await;
+            let connection = console.link.roles.connect_with(SupervisorRequest::OverrideStore).await;
             connection
                 .map_err(failure)?
                 .ok_or_else(|| failure("the daemon cannot start a process"))?
         }
     };
-    connection.say(change).await.map_err(failure)?;
-    let response = connection.reply_by(overrides::service::parse).await.map_err(failure)?;
+    connection.send(change).await.map_err(failure)?;
+    let response = connection.reply_with(overrides::service::parse).await.map_err(failure)?;
     *process = Some(connection);
     Ok(response)
 }

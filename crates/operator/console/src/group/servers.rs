@@ -162,8 +162,8 @@ pub(crate) async fn find_real_servers(
     // Without a balancer the request itself fails with the reason.
     let Some(balancing) = &cached.status.balancing else { return Ok(()) };
     let unknown = |reason| Problem::new(404, reason);
-    let servers = balancing.virtual_servers_called(virtual_server).map_err(unknown)?;
-    let mut found = servers.iter().map(|server| server.real_servers_called(real_server));
+    let servers = balancing.select_virtual_servers(virtual_server).map_err(unknown)?;
+    let mut found = servers.iter().map(|server| server.select_real_servers(real_server));
     match found.next() {
         Some(Err(reason)) if !found.any(|it| it.is_ok()) => Err(unknown(reason)),
         _ => Ok(()),

@@ -176,14 +176,14 @@ async fn changed_files(console: &Console, status: &Status) -> ChangedFiles {
         let mut comparer = Arc::clone(&published.comparer).lock_owned().await;
         let mut connection = match comparer.take() {
             Some((known, connection)) if known == generation => connection,
-            _ => console.link.roles.connect_by(SupervisorRequest::Files).await.ok()??,
+            _ => console.link.roles.connect_with(SupervisorRequest::Files).await.ok()??,
         };
         let changed = Rc::clone(&published.changed);
         // The task keeps the lock when this client gives up, so a hung disk holds only one process.
         let task = tokio::task::spawn_local(async move {
             let response = async {
-                connection.say(&CompareFiles {}).await?;
-                connection.reply_by(|line| serde_json::from_slice(line)).await
+                connection.send(&CompareFiles {}).await?;
+                connection.reply_with(|line| serde_json::from_slice(line)).await
             };
             let response = response.await;
             *comparer = response.is_ok().then_some((generation, connection));

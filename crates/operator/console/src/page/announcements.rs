@@ -1,6 +1,6 @@
 //! Anycast addresses, and whether this node announces them.
 
-use control::snapshot::{Announcement, Item, Reach};
+use control::snapshot::{Announcement, Item, AnnouncementState};
 
 use super::View;
 use super::html::{Encoded, Span, put};
@@ -19,7 +19,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
             it.name,
             addresses.join(", "),
             css_class(it.state),
-            it.state.word(),
+            it.state.as_str(),
             view.clock(it.since),
             Span(it.since.until(view.now)),
             it.cause
@@ -33,11 +33,11 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
 }
 
 /// The CSS class for a state. It reuses the classes of virtual routers.
-fn css_class(state: Reach) -> &'static str {
+fn css_class(state: AnnouncementState) -> &'static str {
     match state {
-        Reach::Announced => "master",
-        Reach::Draining => "backup",
-        Reach::Withdrawn => "fault",
+        AnnouncementState::Announced => "master",
+        AnnouncementState::Draining => "backup",
+        AnnouncementState::Withdrawn => "fault",
     }
 }
 
@@ -46,7 +46,7 @@ fn action(out: &mut String, of: &Announcement) {
         (true, _) => {
             ("reclaim", "Announce again", "will be announced whenever this node can serve it")
         }
-        (_, Reach::Announced) => {
+        (_, AnnouncementState::Announced) => {
             ("handover", "Withdraw", "will be served only by the other nodes that announce it")
         }
         _ => return,

@@ -1,7 +1,7 @@
 //! Tests of the page's content without a script, and of its size.
 
 use control::balancing::{Balancing, Health, RealServer, VirtualServer};
-use control::journal::What;
+use control::journal::EntryContent;
 use control::overrides::{Action, Override};
 use control::overview::Problem;
 use control::proxy::{Backend, ProxyStatus, Server};
@@ -264,7 +264,7 @@ fn events_before_a_restart_are_shown() {
         peer: None,
         repeated: 0,
         public: true,
-        what: What::Event(Record {
+        what: EntryContent::Event(Record {
             seq: 7,
             time: Timestamp::from_micros(NOW.micros - 60_000_000),
             severity: control::Severity::Info,

@@ -7,7 +7,7 @@ use keepalived_conf::model::vrrp::Auth;
 use super::{HostFinding, Subject};
 
 /// The first version that records which program added an address.
-pub const MARKS: (u32, u32) = (5, 18);
+pub const ADDRESS_PROTOCOL_VERSION: (u32, u32) = (5, 18);
 /// The oldest supported version: the first in which a pidfd can be polled.
 const OLDEST: (u32, u32) = (5, 3);
 /// The first version with ranges in concatenated nftables keys, which `nftables_ipvs` uses.
@@ -34,7 +34,7 @@ pub(super) fn kernel(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
             )
             .fix("upgrade to Linux 5.3 or later"),
         );
-    } else if (major, minor) < MARKS && !subject.model.vrrp.is_empty() {
+    } else if (major, minor) < ADDRESS_PROTOCOL_VERSION && !subject.model.vrrp.is_empty() {
         found.push(
             HostFinding::advice(
                 "unmarked-addresses",
@@ -54,7 +54,7 @@ fn uses_nftables_ipvs(model: &Model) -> bool {
 }
 
 pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
-    if subject.host.clock_is_kept != Some(false) {
+    if subject.host.is_clock_synchronized != Some(false) {
         return;
     }
     let what = "the clock is not synchronized";
@@ -67,7 +67,7 @@ pub(super) fn clock(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
         let why = "Logs of different nodes cannot be compared, and certificates are validated against a wrong date.";
         HostFinding::warning("clock-not-kept", what, why)
     };
-    found.push(finding.fix(if subject.host.lacks_timekeeper {
+    found.push(finding.fix(if subject.host.lacks_ntp_client {
         "install chrony or another NTP client"
     } else {
         "timedatectl set-ntp true"
@@ -93,7 +93,7 @@ pub(super) fn capabilities(subject: &Subject<'_>, found: &mut Vec<HostFinding>) 
         "NET_RAW" => !subject.model.vrrp.is_empty(),
         _ => subject.proxy.is_some(),
     };
-    let missing: Vec<&str> = subject.host.denied.iter().copied().filter(|it| needs(it)).collect();
+    let missing: Vec<&str> = subject.host.denied_capabilities.iter().copied().filter(|it| needs(it)).collect();
     if missing.is_empty() {
         return;
     }

@@ -20,7 +20,7 @@ use keepalived_conf::model::Model;
 use serde::Serialize;
 
 pub use drain::has_drains;
-pub use kernel::MARKS;
+pub use kernel::ADDRESS_PROTOCOL_VERSION;
 pub use proxy::unreachable_proxy;
 pub use snapshot::HostSnapshot;
 
@@ -127,7 +127,7 @@ pub fn examine(subject: &Subject<'_>) -> Examination {
     for (area, check, applies) in AREAS {
         let before = result.findings.len();
         check(subject, &mut result.findings);
-        let was_checked = subject.host.unseen.iter().all(|(unseen, _)| *unseen != area);
+        let was_checked = subject.host.unchecked.iter().all(|(unseen, _)| *unseen != area);
         if result.findings.len() == before && was_checked && applies(subject) {
             result.passed.push(area);
         }

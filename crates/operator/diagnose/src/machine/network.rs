@@ -22,7 +22,7 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
         found
             .push(HostFinding::error("firewall-drops-vrrp", barrier.to_string(), &why).fix(remedy));
     }
-    for (address, location) in &subject.host.closed {
+    for (address, location) in &subject.host.blocked_listeners {
         let port = address.port();
         found.push(
             HostFinding::warning(
@@ -59,13 +59,13 @@ fn blocked_bfd_ports(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
         let finding = finding.fix(format!("ufw allow {port}/udp"));
         found.push(finding.fix(firewalld(&format!("--add-port={port}/udp"))));
     };
-    for (port, location) in &subject.host.closed_bfd {
+    for (port, location) in &subject.host.blocked_bfd_ports {
         let what = format!("the firewall drops BFD on UDP port {port}: {location}");
         let why = "The `bfd_instance` stays down, and so does everything that tracks it. Open the port for \
              the neighbour in the firewall's configuration, or for all sources with one of these commands.";
         report(*port, HostFinding::warning("firewall-drops-bfd", what, why));
     }
-    if let Some((port, location)) = &subject.host.closed_takeover {
+    if let Some((port, location)) = &subject.host.blocked_takeover_port {
         let what =
             format!("the firewall drops fast takeover packets on UDP port {port}: {location}");
         let why = "If this node dies as MASTER, failover waits for the advert timeout, as with Keepalived, \
@@ -173,7 +173,7 @@ fn state(interface: &Interface, found: &mut Vec<HostFinding>) {
 fn bond(interface: &Interface, found: &mut Vec<HostFinding>) {
     let Some(bond) = &interface.bond else { return };
     let name = &interface.name;
-    if bond.monitoring == 0 && !bond.asks_arp {
+    if bond.monitoring == 0 && !bond.has_arp_monitoring {
         found.push(
             HostFinding::warning(
                 "bond-unwatched",
@@ -229,13 +229,13 @@ fn multicast(subject: &Subject<'_>, instance: &Instance, name: &str, found: &mut
 
 /// Addresses that two machines have.
 pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
-    for probe in &subject.host.answers {
+    for probe in &subject.host.address_probes {
         let (address, others) = (probe.address, probe.others.join(" and "));
         let is_duplicate = probe.is_ours || probe.others.len() > 1;
         if !is_duplicate {
             continue;
         }
-        if let Some(by_hand) = probe.by_hand.filter(|_| subject.is_virtual(address.into())) {
+        if let Some(by_hand) = probe.static_address.filter(|_| subject.is_virtual(address.into())) {
             let interface = &probe.interface;
             let mut own =
                 subject.host.interface(interface).into_iter().flat_map(|it| &it.addresses);

@@ -41,14 +41,14 @@ pub(super) fn service_command(host: &HostSnapshot, verb: &str, service: &str) ->
 
 /// The VRRP daemon has exited, or was never started.
 fn daemon_not_running(host: &HostSnapshot, found: &mut Vec<HostFinding>) {
-    let is_hidden = host.unseen.iter().any(|(area, _)| *area == "programs");
+    let is_hidden = host.unchecked.iter().any(|(area, _)| *area == "programs");
     let service = ["standfast", "keepalived"].into_iter().find(|it| host.enabled.contains(*it));
-    let Some(service) = service.filter(|_| !is_hidden && !host.daemon_answers) else { return };
+    let Some(service) = service.filter(|_| !is_hidden && !host.daemon_responds) else { return };
     if host.programs.iter().any(|it| it.role == "keepalived") {
         return;
     }
     // Debian's package enables the service even without a configuration, and systemd then skips it.
-    if let Some(file) = host.unwritten_file.as_ref().filter(|_| service == "keepalived") {
+    if let Some(file) = host.empty_config_file.as_ref().filter(|_| service == "keepalived") {
         found.push(
             HostFinding::advice(
                 "daemon-not-configured",
@@ -90,7 +90,7 @@ fn deleted_configuration(host: &HostSnapshot, service: &str, found: &mut Vec<Hos
 /// Standfast's unit also starts with an empty file, which a full disk or a failed deployment can leave.
 fn empty_configuration(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     let Subject { host, model, .. } = *subject;
-    let Some(file) = &host.unwritten_file else { return };
+    let Some(file) = &host.empty_config_file else { return };
     let has_work = !(model.vrrp.is_empty()
         && model.virtual_servers.is_empty()
         && model.announcements.is_empty());
@@ -139,7 +139,7 @@ fn conflicting_process<'a>(subject: &Subject<'a>, first: &'a Program) -> Option<
     if first.role == "keepalived" && !subject.model.vrrp.is_empty() {
         let mut theirs = host.programs.iter().filter(|it| it.role == first.role && !it.is_ours);
         return theirs
-            .find(|it| it.named.is_empty() || it.named.iter().any(|ip| subject.is_virtual(*ip)));
+            .find(|it| it.configured_addresses.is_empty() || it.configured_addresses.iter().any(|ip| subject.is_virtual(*ip)));
     }
     let of = |is_ours| {
         let all =
@@ -308,7 +308,7 @@ fn missing_settings(host: &HostSnapshot, used: &str, former: &str, found: &mut V
 
 /// Units that depend on the `former` service.
 fn stale_dependencies(host: &HostSnapshot, used: &str, former: &str, found: &mut Vec<HostFinding>) {
-    let mut tied = host.tied.iter().filter(|(service, _)| service != former);
+    let mut tied = host.dependents.iter().filter(|(service, _)| service != former);
     if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
         found.push(
             HostFinding::error(

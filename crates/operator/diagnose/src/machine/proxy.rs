@@ -11,7 +11,7 @@ const EXPIRY_MARGIN: i64 = 14 * DAY;
 
 pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     let service = programs::proxy_service(subject.host);
-    let is_hidden = subject.host.unseen.iter().any(|(area, _)| *area == "programs");
+    let is_hidden = subject.host.unchecked.iter().any(|(area, _)| *area == "programs");
     let runs = is_hidden || subject.host.programs.iter().any(|it| it.role == "haproxy");
     if !runs && subject.host.enabled.contains(service) {
         found.push(
@@ -72,7 +72,7 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
             HostFinding::error(
                 "missing-folder",
                 format!("{} of `{}` does not exist", folder.path.display(), folder.keyword),
-                folder.without,
+                folder.consequence,
             )
             .fix(format!("install -d {}", folder.path.display()))
             .fix("in the unit: RuntimeDirectory=NAME, for a directory in /run"),
@@ -134,7 +134,7 @@ pub fn unreachable_proxy(host: &HostSnapshot) -> Option<HostFinding> {
 
 /// Checks CA certificates, revocation lists and intermediate certificates, which also expire.
 fn ca_files(host: &HostSnapshot, reload: &str, found: &mut Vec<HostFinding>) {
-    for (path, until) in &host.ending_authorities {
+    for (path, until) in &host.expiring_ca_files {
         let (path, why) = (
             path.display(),
             "After expiry, every client or server that is verified against this file is rejected.",
@@ -154,7 +154,7 @@ fn ca_files(host: &HostSnapshot, reload: &str, found: &mut Vec<HostFinding>) {
         };
         found.push(finding.fix("add the CA's new certificate to the file").fix(reload));
     }
-    for path in &host.expired_lists {
+    for path in &host.expired_crls {
         found.push(
             HostFinding::error(
                 "revocation-list-expired",
@@ -165,7 +165,7 @@ fn ca_files(host: &HostSnapshot, reload: &str, found: &mut Vec<HostFinding>) {
             .fix(reload),
         );
     }
-    for (path, issuers) in &host.missing_lists {
+    for (path, issuers) in &host.missing_crls {
         let Some(first) = issuers.first() else { continue };
         let others = match issuers.len() - 1 {
             0 => String::new(),
@@ -182,7 +182,7 @@ fn ca_files(host: &HostSnapshot, reload: &str, found: &mut Vec<HostFinding>) {
             .fix(reload),
         );
     }
-    for path in &host.unloaded_lists {
+    for path in &host.unloaded_crls {
         found.push(
             HostFinding::warning(
                 "revocation-list-not-loaded",

@@ -20,7 +20,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
     if subject.model.announcements.iter().all(|it| it.routing_daemon != FRR) {
         return;
     }
-    if subject.host.unseen.iter().any(|(area, _)| *area == "announcements") {
+    if subject.host.unchecked.iter().any(|(area, _)| *area == "announcements") {
         return;
     }
     let Some(routing) = &subject.host.routing else {
@@ -60,7 +60,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<HostFinding>) {
             .fix("vtysh -c 'show bfd peers'"),
         );
     }
-    let unadvertised = routing.told.iter().filter(|(_, neighbours)| *neighbours == 0);
+    let unadvertised = routing.advertised.iter().filter(|(_, neighbours)| *neighbours == 0);
     if let Some((address, _)) = unadvertised.min() {
         found.push(
             HostFinding::error(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use keepalived_conf::adverts::Barrier;
+use keepalived_conf::adverts::FirewallDrop;
 use keepalived_conf::model::Network;
 use netlink::nftables::RuleLocation;
 
@@ -23,7 +23,7 @@ pub const SETTINGS: [&str; 9] = [
 ];
 
 /// The settings of each interface; `*` is its name.
-pub const OF_INTERFACES: [&str; 4] = [
+pub const INTERFACE_SETTINGS: [&str; 4] = [
     "net/ipv4/conf/*/arp_ignore",
     "net/ipv4/conf/*/rp_filter",
     "net/ipv6/conf/*/accept_ra",
@@ -40,13 +40,13 @@ pub struct HostSnapshot {
     /// Seconds since 1970.
     pub now: i64,
     /// Whether the clock is synchronised.
-    pub clock_is_kept: Option<bool>,
+    pub is_clock_synchronized: Option<bool>,
     /// No NTP client is installed.
-    pub lacks_timekeeper: bool,
+    pub lacks_ntp_client: bool,
     /// Directories that cannot be written to, because the disk is full.
     pub full_folders: Vec<&'static str>,
     /// Capabilities that no process on this machine can have, as in a container: `NET_ADMIN`.
-    pub denied: Vec<&'static str>,
+    pub denied_capabilities: Vec<&'static str>,
     /// Kernel settings by their path below `/proc/sys`.
     pub settings: BTreeMap<String, String>,
     /// The number of conntrack entries.
@@ -55,15 +55,15 @@ pub struct HostSnapshot {
     /// Gateways that `/etc/network/interfaces` names, where no table has a default route of their family.
     pub lost_gateways: Vec<IpAddr>,
     /// The results of ARP probes for this machine's addresses and for virtual IPs.
-    pub answers: Vec<AddressProbe>,
+    pub address_probes: Vec<AddressProbe>,
     /// Firewall rules that drop adverts.
-    pub barriers: Vec<Barrier>,
+    pub barriers: Vec<FirewallDrop>,
     /// Ports of the proxy at virtual IPs that the firewall blocks for all sources.
-    pub closed: Vec<(SocketAddr, RuleLocation)>,
+    pub blocked_listeners: Vec<(SocketAddr, RuleLocation)>,
     /// Ports of a `bfd_instance` that the firewall blocks for all sources.
-    pub closed_bfd: BTreeMap<u16, RuleLocation>,
+    pub blocked_bfd_ports: BTreeMap<u16, RuleLocation>,
     /// The port of the fast takeover, if the firewall blocks it.
-    pub closed_takeover: Option<(u16, RuleLocation)>,
+    pub blocked_takeover_port: Option<(u16, RuleLocation)>,
     /// Why the kernel rejects the rules of a drain.
     pub drain_rules_error: Option<String>,
     /// There is no `/dev/net/tun`.
@@ -79,9 +79,9 @@ pub struct HostSnapshot {
     /// Running daemons.
     pub programs: Vec<Program>,
     /// The daemon responds on its socket.
-    pub daemon_answers: bool,
+    pub daemon_responds: bool,
     /// The keepalived.conf of its service, if it is missing or empty.
-    pub unwritten_file: Option<PathBuf>,
+    pub empty_config_file: Option<PathBuf>,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
     /// Services are run by init scripts, or there is no service manager.
@@ -89,7 +89,7 @@ pub struct HostSnapshot {
     /// Those of the four services that have files, or settings from `systemctl edit`, that their replacement lacks.
     pub edited: Vec<&'static str>,
     /// Enabled services of any name, each with the one of the four services, or its program, that it depends on.
-    pub tied: Vec<(String, &'static str)>,
+    pub dependents: Vec<(String, &'static str)>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
     /// Certificates that the proxy presents.
@@ -97,19 +97,19 @@ pub struct HostSnapshot {
     /// Certificate files in which the issuer's certificate has expired.
     pub expired_chains: Vec<PathBuf>,
     /// Files of `ca-file` whose CA certificates have all expired or are about to, with the latest expiry time.
-    pub ending_authorities: BTreeMap<PathBuf, i64>,
+    pub expiring_ca_files: BTreeMap<PathBuf, i64>,
     /// Files of `crl-file` that are used to verify clients or servers, and contain an expired list.
-    pub expired_lists: Vec<PathBuf>,
+    pub expired_crls: Vec<PathBuf>,
     /// Files of `crl-file`, each with the names of the trusted CAs for which it has no list.
-    pub missing_lists: BTreeMap<PathBuf, BTreeSet<String>>,
+    pub missing_crls: BTreeMap<PathBuf, BTreeSet<String>>,
     /// Files of `crl-file` with a newer list than the running proxy has.
-    pub unloaded_lists: Vec<PathBuf>,
+    pub unloaded_crls: Vec<PathBuf>,
     /// Variables of haproxy.cfg that were set for the proxy's service after it started.
     pub unloaded_variables: Vec<String>,
     /// Directories that the configuration needs and that do not exist.
     pub missing_folders: Vec<Folder>,
     /// Areas that could not be checked, and why.
-    pub unseen: Vec<(&'static str, String)>,
+    pub unchecked: Vec<(&'static str, String)>,
 }
 
 impl HostSnapshot {
@@ -133,7 +133,7 @@ impl HostSnapshot {
     #[must_use]
     pub fn original_daemon(&self) -> Option<&Program> {
         let mut daemons = self.programs.iter().filter(|it| it.role == "keepalived");
-        let runs_ours = self.daemon_answers || daemons.clone().any(|it| it.is_ours);
+        let runs_ours = self.daemon_responds || daemons.clone().any(|it| it.is_ours);
         daemons.next().filter(|_| !runs_ours)
     }
 
@@ -168,7 +168,7 @@ pub struct Bond {
     /// The link monitoring interval in milliseconds; 0: disabled.
     pub monitoring: u32,
     /// The bond uses ARP monitoring instead.
-    pub asks_arp: bool,
+    pub has_arp_monitoring: bool,
     /// Its ports, and whether they have a link.
     pub ports: Vec<(String, bool)>,
 }
@@ -182,7 +182,7 @@ pub struct AddressProbe {
     /// Whether this machine has it too.
     pub is_ours: bool,
     /// The address with its prefix, if it is on the interface and the running daemon has not added it.
-    pub by_hand: Option<Network>,
+    pub static_address: Option<Network>,
     /// The MAC addresses that replied.
     pub others: Vec<String>,
 }
@@ -193,7 +193,7 @@ pub struct Routing {
     /// The BGP router ID.
     pub router_id: Option<IpAddr>,
     /// The currently announced addresses, each with the number of neighbours that it is advertised to.
-    pub told: Vec<(IpAddr, usize)>,
+    pub advertised: Vec<(IpAddr, usize)>,
     /// Neighbours with which BGP is up, but the configured BFD session is not.
     pub without_bfd: Vec<String>,
 }
@@ -236,7 +236,7 @@ pub struct Program {
     /// Its listening TCP addresses.
     pub listens: Vec<SocketAddr>,
     /// For Keepalived, the addresses in its configuration file; empty if they are unknown.
-    pub named: Vec<IpAddr>,
+    pub configured_addresses: Vec<IpAddr>,
     /// Descriptors in use, and how many it may use.
     pub descriptors: Option<(u64, u64)>,
 }
@@ -263,5 +263,5 @@ pub struct Folder {
     /// The keyword that needs it.
     pub keyword: &'static str,
     /// What fails without it.
-    pub without: &'static str,
+    pub consequence: &'static str,
 }

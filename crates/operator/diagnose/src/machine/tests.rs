@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use haproxy_cfg::model::Config;
-use keepalived_conf::adverts::Barrier;
+use keepalived_conf::adverts::FirewallDrop;
 use keepalived_conf::model::{Model, Network};
 use netlink::nftables::RuleLocation;
 
@@ -39,7 +39,7 @@ fn healthy() -> HostSnapshot {
     let network = |text: &str, prefix| Network::new(text.parse().unwrap(), prefix);
     HostSnapshot {
         kernel: Some((6, 1)),
-        clock_is_kept: Some(true),
+        is_clock_synchronized: Some(true),
         interfaces: vec![Interface {
             name: "eth0".into(),
             is_up: true,
@@ -84,14 +84,14 @@ fn healthy_host_passes_all_checks() {
 fn a_firewall_that_drops_adverts_comes_first() {
     let location =
         RuleLocation { family: "inet", table: "filter".into(), chain: "input".into(), rule: None };
-    let barrier = Barrier {
+    let barrier = FirewallDrop {
         instances: vec!["WEB".into()],
         interface: "eth0".into(),
-        leaves: false,
+        is_outgoing: false,
         protocol: 112,
-        place: location,
+        location: location,
     };
-    let host = HostSnapshot { barriers: vec![barrier], clock_is_kept: Some(false), ..healthy() };
+    let host = HostSnapshot { barriers: vec![barrier], is_clock_synchronized: Some(false), ..healthy() };
     assert_eq!(names(&host, VRRP, None), ["firewall-drops-vrrp", "clock-not-kept"]);
     let model = model(VRRP);
     let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
@@ -110,7 +110,7 @@ fn interfaces_must_be_able_to_carry_a_virtual_router() {
         ["cloud-without-multicast"]
     );
     let ports = vec![("eth1".to_owned(), true), ("eth2".to_owned(), false)];
-    let bond = Bond { monitoring: 0, asks_arp: false, ports };
+    let bond = Bond { monitoring: 0, has_arp_monitoring: false, ports };
     assert_eq!(
         findings_with(|it| it.interfaces[0].bond = Some(bond)),
         ["bond-unwatched", "bond-degraded"]
@@ -123,17 +123,17 @@ fn duplicate_address_is_an_error_but_a_remote_master_is_not() {
         address: [192, 0, 2, 100].into(),
         interface: "eth0".into(),
         is_ours,
-        by_hand: None,
+        static_address: None,
         others: others.iter().map(|it| (*it).to_owned()).collect(),
     };
-    let with = |probe| findings_with(|it| it.answers = vec![probe]);
+    let with = |probe| findings_with(|it| it.address_probes = vec![probe]);
     assert_eq!(with(probe(true, &["02:00:00:00:00:02"])), ["duplicate-address"]);
     assert_eq!(with(probe(false, &["02::2", "02::3"])), ["duplicate-address"]);
     assert!(with(probe(false, &["02::2"])).is_empty());
 
     let by_hand = Some(Network::new([192, 0, 2, 100].into(), 24));
     let host = HostSnapshot {
-        answers: vec![AddressProbe { by_hand, ..probe(true, &["02::2"]) }],
+        address_probes: vec![AddressProbe { static_address: by_hand, ..probe(true, &["02::2"]) }],
         ..healthy()
     };
     let model = model(VRRP);
@@ -279,9 +279,9 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     assert_eq!(names(&host, VRRP, Some(&listens)), ["proxy-does-not-run"]);
     let stopped = examine(&Subject { host: &host, model: &model, proxy: Some(&listens) });
     assert!(stopped.findings[0].remedy[2].ends_with("systemctl start standfast-proxy"));
-    host.unseen.push(("programs", "needs root".into()));
+    host.unchecked.push(("programs", "needs root".into()));
     assert!(names(&host, VRRP, Some(&listens)).is_empty(), "it may run");
-    host.unseen.clear();
+    host.unchecked.clear();
     host.enabled.clear();
     let descriptors = Some((95, 100));
     let ours =
@@ -370,7 +370,7 @@ fn references_to_standfast_services_are_reported_after_a_rollback() {
     }
     let tied = vec![("exporter".to_owned(), "standfast-proxy")];
     assert!(
-        names(&HostSnapshot { tied, ..machine("haproxy") }, VRRP, None)
+        names(&HostSnapshot { dependents: tied, ..machine("haproxy") }, VRRP, None)
             .contains(&"needs-another-service")
     );
 }
@@ -380,7 +380,7 @@ fn daemon_with_an_empty_file_is_reported() {
     let service = Some("standfast".to_owned());
     let programs =
         vec![Program { role: "keepalived", is_ours: true, service, ..Program::default() }];
-    let host = HostSnapshot { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
+    let host = HostSnapshot { programs, empty_config_file: Some("/k.conf".into()), ..healthy() };
     assert!(names(&host, "", None).contains(&"configuration-empty"));
     assert!(!names(&host, VRRP, None).contains(&"configuration-empty"));
     let service = Some("keepalived".to_owned());
@@ -427,7 +427,7 @@ fn a_service_that_only_its_package_has_enabled_need_not_run() {
     let findings_with = |service: &str, is_unwritten: bool| {
         findings_with(|it| {
             it.enabled.insert(service.to_owned());
-            it.unwritten_file = is_unwritten.then(|| "/k.conf".into());
+            it.empty_config_file = is_unwritten.then(|| "/k.conf".into());
         })
     };
     assert_eq!(findings_with("keepalived", true), ["daemon-not-configured"]);
@@ -452,7 +452,7 @@ fn incomplete_service_migration_is_reported() {
     let tied = findings_with(|it| {
         it.programs = vec![ours("standfast-proxy")];
         it.enabled = enabled("standfast-proxy");
-        it.tied = vec![("standfast".to_owned(), "haproxy")];
+        it.dependents = vec![("standfast".to_owned(), "haproxy")];
     });
     assert_eq!(tied, ["needs-another-service"]);
     let findings_with = |service, edited| {
@@ -470,7 +470,7 @@ fn incomplete_service_migration_is_reported() {
 
 #[test]
 fn findings_are_sorted_by_severity() {
-    let mut host = HostSnapshot { clock_is_kept: Some(false), kernel: Some((5, 10)), ..healthy() };
+    let mut host = HostSnapshot { is_clock_synchronized: Some(false), kernel: Some((5, 10)), ..healthy() };
     host.interfaces[0].is_up = false;
     let model = model(VRRP);
     let findings = examine(&Subject { host: &host, model: &model, proxy: None }).findings;
@@ -485,13 +485,13 @@ fn unadvertised_announcements_are_reported() {
     let findings_with = |routing| names(&HostSnapshot { routing, ..healthy() }, text, None);
     assert_eq!(findings_with(None), ["no-routing-daemon"]);
     let unseen = vec![("announcements", "needs root".to_owned())];
-    assert!(names(&HostSnapshot { unseen, ..healthy() }, text, None).is_empty());
+    assert!(names(&HostSnapshot { unchecked: unseen, ..healthy() }, text, None).is_empty());
     let own = "192.0.2.1".parse().ok();
-    let advertised = Routing { router_id: own, told: vec![(vip, 1)], without_bfd: Vec::new() };
+    let advertised = Routing { router_id: own, advertised: vec![(vip, 1)], without_bfd: Vec::new() };
     assert!(findings_with(Some(advertised.clone())).is_empty());
     let unwatched = Routing { without_bfd: vec!["192.0.2.254".to_owned()], ..advertised };
     assert_eq!(findings_with(Some(unwatched)), ["router-without-bfd"]);
-    let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)], without_bfd: Vec::new() };
+    let shared = Routing { router_id: Some(vip), advertised: vec![(vip, 0)], without_bfd: Vec::new() };
     assert_eq!(findings_with(Some(shared)), ["shared-router-id", "not-announced"]);
 
     let mut host = HostSnapshot { routing: Some(Routing::default()), ..healthy() };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use control::snapshot::{Announcement, Item, Reach, Tracker};
+use control::snapshot::{Announcement, Item, AnnouncementState, Tracker};
 use control::{Snapshot, Timestamp};
 
 use super::{history, long_duration, rows, short_duration, times, wrap};
@@ -21,7 +21,7 @@ pub(super) fn status(out: &mut String, snapshot: &Snapshot) {
             out,
             "{:width$}  {:9}  {:>9}  {}",
             it.name,
-            it.state.word(),
+            it.state.as_str(),
             short_duration(it.since.until(snapshot.time)),
             addresses.join(", "),
         );
@@ -42,12 +42,12 @@ fn attention(of: &Announcement) -> Vec<String> {
     if of.withdrawn_by_operator {
         out.push(format!("withdrawn; `standfast handover {} --undo` announces it again", of.name));
     }
-    if of.state == Reach::Withdrawn {
+    if of.state == AnnouncementState::Withdrawn {
         out.extend(of.faults.iter().cloned());
         out.extend(of.waiting_for.iter().map(|what| format!("waiting for {what}")));
     }
     for item in &of.addresses {
-        if of.state == Reach::Announced && !item.set {
+        if of.state == AnnouncementState::Announced && !item.set {
             out.push(format!("{} could not be set", item.text));
         } else if item.repaired > 0 {
             let times = times(item.repaired);
@@ -69,7 +69,7 @@ pub(super) fn explain(
         out,
         "{} is {} since {} ({})",
         it.name,
-        it.state.word(),
+        it.state.as_str(),
         local_time(it.since),
         long_duration(it.since.until(snapshot.time)),
     );
@@ -77,11 +77,11 @@ pub(super) fn explain(
     row(
         "means",
         match it.state {
-            Reach::Announced => {
+            AnnouncementState::Announced => {
                 "routers send clients to this node and to the others that announce it"
             }
-            Reach::Draining => "the route is withdrawn; traffic that still arrives is served",
-            Reach::Withdrawn => "routers send no clients to this node",
+            AnnouncementState::Draining => "the route is withdrawn; traffic that still arrives is served",
+            AnnouncementState::Withdrawn => "routers send no clients to this node",
         },
     );
     if !it.cause.is_empty() {
@@ -127,7 +127,7 @@ mod tests {
     fn unadvertised_announcement_is_reported() {
         let web = Announcement {
             name: "web".into(),
-            state: Reach::Announced,
+            state: AnnouncementState::Announced,
             since: Timestamp::from_micros(1_000_000),
             unheard: Some("bgpd does not run".into()),
             addresses: vec![Item {
@@ -152,7 +152,7 @@ mod tests {
             ..Tracker::default()
         };
         snapshot.trackers.push(tracker);
-        snapshot.announcements[0].state = Reach::Withdrawn;
+        snapshot.announcements[0].state = AnnouncementState::Withdrawn;
         snapshot.announcements[0].faults = vec!["script chk is down".into()];
         let text = crate::text::explain(&snapshot, "web", &|_| "t9".into()).unwrap();
         assert!(text.starts_with("web is WITHDRAWN since t9 (7.00 s)\n"), "{text}");

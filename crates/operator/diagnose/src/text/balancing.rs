@@ -216,10 +216,10 @@ pub fn explain(
 ) -> Option<String> {
     let mut out = String::new();
     for v in &snapshot.virtual_servers {
-        if v.answers_to(name) {
+        if v.matches_name(name) {
             explain_virtual(&mut out, v, snapshot.time, local_time);
         }
-        for r in v.real_servers.iter().filter(|r| r.answers_to(name)) {
+        for r in v.real_servers.iter().filter(|r| r.matches_name(name)) {
             explain_real(&mut out, v, r, snapshot.time, local_time);
         }
     }
@@ -356,7 +356,7 @@ fn state_word(r: &RealServer) -> &'static str {
         Some(Override::Drain { finished: true, .. }) => "DRAINED",
         Some(Override::Drain { .. }) => "DRAINING",
         Some(Override::Disable) => "DISABLED",
-        Some(Override::Weight { .. }) | None => r.state.word(),
+        Some(Override::Weight { .. }) | None => r.state.as_str(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The text of `standfast status` and `standfast explain`.
 
 use control::record::Severity;
-use control::snapshot::{Barrier, MasterReason, Priority, Rejected, SecondMaster};
+use control::snapshot::{DroppingRule, MasterReason, Priority, Rejected, SecondMaster};
 
 use super::*;
 
@@ -136,7 +136,7 @@ fn silent_peer_is_reported_only_if_it_has_failed() {
     assert!(!warns(&snapshot));
     snapshot.instances[0].rejected = Vec::new();
     // The local firewall drops its adverts.
-    snapshot.instances[0].barriers = vec![Barrier::default()];
+    snapshot.instances[0].barriers = vec![DroppingRule::default()];
     assert!(!warns(&snapshot));
     snapshot.instances[0].barriers = Vec::new();
     // It has returned, and accepts this node as the master.

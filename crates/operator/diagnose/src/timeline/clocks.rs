@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use control::journal::{Entry, What};
+use control::journal::{Entry, EntryContent};
 use control::{Record, Severity, Timestamp};
 use sorting::Arrange as _;
 
@@ -108,8 +108,8 @@ fn correct_steps(entries: Vec<Entry>) -> Vec<(Timestamp, Entry)> {
 /// The wall clock time of an entry.
 fn wall(entry: &Entry) -> Timestamp {
     match &entry.what {
-        What::Event(record) => record.time,
-        What::Input(input) => {
+        EntryContent::Event(record) => record.time,
+        EntryContent::Input(input) => {
             Timestamp::from_micros(u64::try_from(input.time.unix.as_micros()).unwrap_or(u64::MAX))
         }
     }
@@ -130,7 +130,7 @@ fn set_clock(before: &Entry, step: i64) -> Entry {
         cause: None,
         hint: Some("earlier times are corrected for this step".to_owned()),
     };
-    Entry { number: 0, peer: None, repeated: 0, what: What::Event(record), ..before.clone() }
+    Entry { number: 0, peer: None, repeated: 0, what: EntryContent::Event(record), ..before.clone() }
 }
 
 /// The adverts that a node sent or received at a transition, which other nodes receive immediately.

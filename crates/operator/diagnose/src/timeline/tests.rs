@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use control::Severity;
-use control::journal::What;
+use control::journal::EntryContent;
 
 use super::*;
 
@@ -38,14 +38,14 @@ fn event(node: &str, up: f64, offset: f64, kind: &str, message: &str) -> Entry {
         peer: None,
         repeated: 0,
         public: true,
-        what: What::Event(record),
+        what: EntryContent::Event(record),
     }
 }
 
 fn change(entry: Entry, change: impl FnOnce(&mut Record)) -> Entry {
-    let What::Event(mut record) = entry.what else { panic!("an event") };
+    let EntryContent::Event(mut record) = entry.what else { panic!("an event") };
     change(&mut record);
-    Entry { what: What::Event(record), ..entry }
+    Entry { what: EntryContent::Event(record), ..entry }
 }
 
 fn transition(node: &str, up: f64, offset: f64, from: &str, to: &str, cause: &str) -> Entry {
@@ -58,7 +58,7 @@ fn transition(node: &str, up: f64, offset: f64, from: &str, to: &str, cause: &st
 }
 
 fn of(entries: Vec<Entry>) -> Timeline {
-    Timeline::of(entries, &Choice::default())
+    Timeline::of(entries, &EventFilter::default())
 }
 
 fn time(at: Timestamp) -> String {
@@ -119,13 +119,13 @@ fn filters_select_incidents() {
             event("lb1", 95.0, 0.0, "stopping", "x"),
         ]
     };
-    let count = |choice: Choice| Timeline::of(entries(), &choice).incidents.len();
-    assert_eq!(count(Choice::default()), 3);
-    assert_eq!(count(Choice { since: Some(stamp(EPOCH + 50.0)), ..Choice::default() }), 2);
-    assert_eq!(count(Choice { until: Some(stamp(EPOCH + 49.0)), ..Choice::default() }), 1);
-    assert_eq!(count(Choice { name: Some("A".into()), ..Choice::default() }), 1);
-    assert_eq!(count(Choice { name: Some("B".into()), ..Choice::default() }), 0);
-    let all = Timeline::of(entries(), &Choice { details: true, ..Choice::default() });
+    let count = |choice: EventFilter| Timeline::of(entries(), &choice).incidents.len();
+    assert_eq!(count(EventFilter::default()), 3);
+    assert_eq!(count(EventFilter { since: Some(stamp(EPOCH + 50.0)), ..EventFilter::default() }), 2);
+    assert_eq!(count(EventFilter { until: Some(stamp(EPOCH + 49.0)), ..EventFilter::default() }), 1);
+    assert_eq!(count(EventFilter { name: Some("A".into()), ..EventFilter::default() }), 1);
+    assert_eq!(count(EventFilter { name: Some("B".into()), ..EventFilter::default() }), 0);
+    let all = Timeline::of(entries(), &EventFilter { details: true, ..EventFilter::default() });
     assert_eq!(kinds(&all), [vec!["started"], vec!["transition"], vec!["stopping", "peer-seen"]]);
 }
 
@@ -213,7 +213,7 @@ fn names_that_differ_by_a_number_are_not_merged() {
 fn nodes_with_the_same_router_id_get_distinct_names() {
     let mut all = vec![transition("LVS", 1.0, 0.0, "MASTER", "FAULT", "x")];
     let mut other = vec![transition("LVS", 1.1, 0.0, "BACKUP", "MASTER", "y")];
-    control::journal::name_apart(&all, &mut other, "2");
+    control::journal::disambiguate_nodes(&all, &mut other, "2");
     all.extend(other);
     assert!(of(all).text(&time).contains("LVS (2): A BACKUP"));
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use diagnose::{Failover, Files, Proxy, Report, Surroundings};
+use diagnose::{Failover, Files, Proxy, Report, LocalHost};
 use findings::source::SourceMap;
 use haproxy_cfg::model::Config;
 use keepalived_conf::model::Model;
@@ -62,7 +62,7 @@ fn names(report: &Report) -> Vec<String> {
     report.findings.iter().map(|it| format!("{}: {}", it.code.name(), marked(it))).collect()
 }
 
-fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
+fn together(vrrp: &str, cfg: &str, around: LocalHost<'_>) -> Report {
     let ((a, model), (b, config)) = (failover(vrrp), proxy(cfg));
     let failover = Failover { sources: &a, model: &model };
     let proxy = Proxy { sources: &b, config: &config };
@@ -70,7 +70,7 @@ fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
 }
 
 fn findings_of(vrrp: &str, cfg: &str) -> Vec<String> {
-    names(&together(vrrp, cfg, Surroundings::default()))
+    names(&together(vrrp, cfg, LocalHost::default()))
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn announcements_must_fit_the_proxy_too() {
         )
     };
     let has = |_| false;
-    let around = Surroundings { has: Some(&has), refuses_absent: true };
+    let around = LocalHost { has_address: Some(&has), needs_nonlocal_bind: true };
     let findings_of = |tracked| names(&together(&announcing(tracked), PROXY, around));
     assert_eq!(findings_of("track_proxy backend servers"), Vec::<String>::new());
     for (tracked, code) in
@@ -111,7 +111,7 @@ fn a_virtual_ip_without_a_bind_is_found() {
 #[test]
 fn bind_to_an_unknown_address_gets_a_suggestion() {
     let has = |ip: IpAddr| ip == IpAddr::from([192, 0, 2, 1]);
-    let around = Surroundings { has: Some(&has), refuses_absent: false };
+    let around = LocalHost { has_address: Some(&has), needs_nonlocal_bind: false };
     let report = together(VRRP, &PROXY.replace("192.0.2.100:80", "192.0.2.110:80"), around);
     let all = names(&report);
     assert_eq!(all[0], "unserved-address: 192.0.2.100/24");
@@ -125,7 +125,7 @@ fn bind_to_an_unknown_address_gets_a_suggestion() {
 
 #[test]
 fn haproxy_needs_nonlocal_bind_on_a_backup() {
-    let around = Surroundings { has: None, refuses_absent: true };
+    let around = LocalHost { has_address: None, needs_nonlocal_bind: true };
     assert!(names(&together(VRRP, PROXY, around))[0].starts_with("bind-fails-on-backup: "));
     let transparent = PROXY.replace("192.0.2.100:80", "192.0.2.100:80 transparent");
     assert!(together(VRRP, &transparent, around).findings.is_empty());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use http::h1::client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sys::process::is_held;
+use sys::process::is_stopped;
 
 use super::Error;
 
@@ -58,18 +58,18 @@ impl Api {
 
     /// Sends a GET request and parses the response.
     pub fn read<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
-        self.ask_steadily("GET", target, None::<&()>, TIMEOUT)?.value(&[200])
+        self.request_idempotent("GET", target, None::<&()>, TIMEOUT)?.value(&[200])
     }
 
-    /// Like [`Self::ask`], for an idempotent request: it is sent again if the daemon is upgraded before it responds.
-    pub fn ask_steadily(
+    /// Like [`Self::request`], for an idempotent request: it is sent again if the daemon is upgraded before it responds.
+    pub fn request_idempotent(
         &self,
         method: &str,
         target: &str,
         body: Option<&impl Serialize>,
         limit: Duration,
     ) -> Result<Response, Error> {
-        let mut response = self.ask(method, target, body, limit);
+        let mut response = self.request(method, target, body, limit);
         let until = Instant::now() + UPGRADE_TIMEOUT;
         let mut was_closed = false;
         while Instant::now() < until {
@@ -79,13 +79,13 @@ impl Api {
                 break;
             }
             sleep(RETRY_INTERVAL);
-            response = self.ask(method, target, body, limit);
+            response = self.request(method, target, body, limit);
         }
         response
     }
 
     /// Sends a request and waits for the whole response.
-    pub fn ask(
+    pub fn request(
         &self,
         method: &str,
         target: &str,
@@ -124,7 +124,7 @@ impl Api {
     ) -> Result<Response, Error> {
         let failed = |error| Error::Connect { path: self.socket.clone(), error };
         let mut stream = UnixStream::connect(&self.socket).map_err(failed)?;
-        if let Some(pid) = sys::process::at_other_end(&stream).filter(|pid| is_held(*pid)) {
+        if let Some(pid) = sys::process::peer_pid(&stream).filter(|pid| is_stopped(*pid)) {
             return Err(Error::Suspended(pid));
         }
         stream.set_read_timeout(Some(limit))?;

@@ -9,7 +9,7 @@ use haproxy_cfg::diagnostics::{Consistency, Syntax};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Finding, outages};
 use keepalived_conf::Loaded;
-use keepalived_conf::checks::{Elsewhere, Environment};
+use keepalived_conf::checks::{NoEnvironment, Environment};
 use keepalived_conf::diagnostic::{Diagnostic, is_limit};
 use keepalived_conf::model::{Address, Instance, Model};
 use proxy_master::VirtualIps;
@@ -39,7 +39,7 @@ pub struct Checked {
     pub failover: Option<FailoverFile>,
     pub proxy: Option<ProxyFile>,
     /// The findings that concern both files.
-    pub together: Option<diagnose::Report>,
+    pub combined: Option<diagnose::Report>,
 }
 
 /// A keepalived.conf that was checked.
@@ -54,7 +54,7 @@ pub struct FailoverFile {
 pub struct ProxyFile {
     pub path: PathBuf,
     /// The further files and directories of `-f`.
-    pub more: Vec<PathBuf>,
+    pub extra_paths: Vec<PathBuf>,
     pub sources: SourceMap,
     /// `None` if the file has errors.
     pub config: Option<Config>,
@@ -80,12 +80,12 @@ pub fn check_for(
         let _steps = LargeSteps::to_read(usize::try_from(size).unwrap_or(usize::MAX));
         let loaded = keepalived_conf::load(texts, path, &options);
         let environment: &dyn Environment =
-            if scope.elsewhere { &Elsewhere } else { &ThisMachine::default() };
-        judge(path, loaded, environment)
+            if scope.elsewhere { &NoEnvironment } else { &ThisMachine::default() };
+        check_keepalived_conf(path, loaded, environment)
     });
     let proxy = node.proxy.as_ref().map(|path| {
         let model = failover.as_ref().map(|it| &it.model);
-        check_proxy(path, &node.more, model, texts, scope, process)
+        check_proxy(path, &node.extra_paths, model, texts, scope, process)
     });
     let together = failover.as_ref().zip(proxy.as_ref()).and_then(|(failover, proxy)| {
         let files = diagnose::Files {
@@ -96,11 +96,11 @@ pub fn check_for(
             proxy: diagnose::Proxy { sources: &proxy.sources, config: proxy.config.as_ref()? },
         };
         if scope.elsewhere {
-            return Some(diagnose::check(&files, diagnose::Surroundings::default()));
+            return Some(diagnose::check(&files, diagnose::LocalHost::default()));
         }
         let own = machine::addresses();
         // If non-local binds are allowed, a test bind proves nothing, so only the list of addresses is used.
-        let refuses = machine::refuses_absent();
+        let refuses = machine::forbids_nonlocal_bind();
         let has = |ip: IpAddr| {
             own.is_empty()
                 || own.contains(&ip)
@@ -108,13 +108,13 @@ pub fn check_for(
         };
         let refuses_absent =
             refuses && machine::has_original("haproxy") && !crate::host::runs_own_proxy();
-        Some(diagnose::check(&files, diagnose::Surroundings { has: Some(&has), refuses_absent }))
+        Some(diagnose::check(&files, diagnose::LocalHost { has_address: Some(&has), needs_nonlocal_bind: refuses_absent }))
     });
-    Checked { failover, proxy, together }
+    Checked { failover, proxy, combined: together }
 }
 
 /// Runs all checks on a keepalived.conf.
-pub fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) -> FailoverFile {
+pub fn check_keepalived_conf(path: &Path, loaded: Loaded, environment: &dyn Environment) -> FailoverFile {
     let lowered = keepalived_conf::lower::lower(&loaded.tree, &MachineNames::default());
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics);
@@ -184,7 +184,7 @@ fn check_proxy(
     }
     render::sort(&mut findings, &loaded.sources);
     let (path, more) = (path.to_owned(), more.to_owned());
-    ProxyFile { path, more, sources: loaded.sources, config: loaded.config, findings }
+    ProxyFile { path, extra_paths: more, sources: loaded.sources, config: loaded.config, findings }
 }
 
 /// The virtual IPs of a keepalived.conf in the same folder.

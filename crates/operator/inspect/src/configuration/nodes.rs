@@ -17,7 +17,7 @@ pub struct Node {
     /// haproxy.cfg, or a folder of its parts
     pub proxy: Option<PathBuf>,
     /// The further files and directories of `-f`.
-    pub more: Vec<PathBuf>,
+    pub extra_paths: Vec<PathBuf>,
 }
 
 /// The nodes and the unreadable paths on the command line.
@@ -30,7 +30,7 @@ pub struct Found {
 /// Groups files and directories into nodes. A directory is a node if it has configuration files, directly or in the
 /// layout of `/etc`. Files of the two kinds are paired in order if there are equally many; otherwise each is a node.
 /// Without paths, the node is this machine with the files of its services.
-pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
+pub fn group_by_node(paths: &[PathBuf], texts: &Texts) -> Found {
     let mut found = Found::default();
     if paths.is_empty() {
         let failover = services::failover();
@@ -38,7 +38,7 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
         let node = Node {
             failover: Some(failover.clone()).filter(|it| it.exists() || matches_files(texts, it)),
             proxy: proxy.next(),
-            more: proxy.collect(),
+            extra_paths: proxy.collect(),
         };
         // A file with a password is often readable only by root, which is not a configuration error.
         for path in node.failover.iter().chain(&node.proxy) {
@@ -68,7 +68,7 @@ pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
             }
         };
         if let Some(node) = found.nodes.last_mut().filter(|it| continues(it, &path)) {
-            node.more.push(path);
+            node.extra_paths.push(path);
             continue;
         }
         // A file without any word is identified by its name.
@@ -154,7 +154,7 @@ fn join(nodes: &mut Vec<Node>) {
     nodes.retain(|it| it.failover.is_some());
     let lacking = nodes.iter_mut().filter(|it| it.proxy.is_none());
     for (node, proxy) in lacking.zip(proxies) {
-        (node.proxy, node.more) = (proxy.proxy, proxy.more);
+        (node.proxy, node.extra_paths) = (proxy.proxy, proxy.extra_paths);
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
             let text = if is_proxy { "# x\n\nglobal\n" } else { "global_defs {\n}\n" };
             fs::write(path, text).unwrap();
         }
-        let found = sort(&paths, &Texts::default());
+        let found = group_by_node(&paths, &Texts::default());
         assert!(found.unreadable.is_empty());
         let name = |path: Option<PathBuf>| {
             Some(path?.strip_prefix(root.path()).unwrap().display().to_string())
@@ -202,7 +202,7 @@ mod tests {
         fs::create_dir_all(at("etc/haproxy")).unwrap();
         fs::create_dir_all(at("etc/keepalived")).unwrap();
         fs::write(at("etc/haproxy/haproxy.cfg"), "global\n").unwrap();
-        let sorted = |name: &str| sort(&[at(name)], &Texts::default());
+        let sorted = |name: &str| group_by_node(&[at(name)], &Texts::default());
         assert_eq!(sorted("etc/haproxy").nodes[0].proxy, Some(at("etc/haproxy")));
         assert_eq!(sorted("etc/keepalived").unreadable.len(), 1);
         fs::write(at("etc/keepalived/keepalived.conf"), "").unwrap();

@@ -15,8 +15,8 @@ pub(super) fn chains<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec
     let is_expired = |pem: &[u8]| {
         let all = blocks(pem, "CERTIFICATE");
         let mut chain = all.iter().filter_map(|der| Certificate::parse(der));
-        let Some(issuer) = chain.next().map(|own| own.issuer.plain()) else { return false };
-        let issuers = chain.filter(|it| it.subject.plain() == issuer);
+        let Some(issuer) = chain.next().map(|own| own.issuer.canonical()) else { return false };
+        let issuers = chain.filter(|it| it.subject.canonical() == issuer);
         issuers.filter_map(|it| x509::seconds(it.not_after)).max().is_some_and(|end| end < now)
     };
     let all = binds.filter_map(|it| it.tls.as_ref()).flat_map(|it| &it.certificates);
@@ -150,9 +150,9 @@ pub(super) fn lists<'a>(
 /// Whether a root CA with the CRL's issuer name is trusted, but not with the key that signed the CRL. This cannot be
 /// decided for an intermediate CA, because the peer may send its former certificate.
 fn is_retired(list: &RevocationList<'_>, der: &[u8], cas: &[Certificate<'_>]) -> bool {
-    let name = list.name.plain();
-    let mut named = cas.iter().filter(|it| it.subject.plain() == name).peekable();
-    named.peek().is_some() && named.all(|it| it.issuer.plain() == name && !has_signed(it, der))
+    let name = list.name.canonical();
+    let mut named = cas.iter().filter(|it| it.subject.canonical() == name).peekable();
+    named.peek().is_some() && named.all(|it| it.issuer.canonical() == name && !has_signed(it, der))
 }
 
 /// The `crl-file`s, each with the names of the CAs for which it has no CRL.
@@ -173,10 +173,10 @@ pub(super) fn missing_lists<'a>(
         let complete: Vec<_> = all.filter(|(list, _)| !list.is_partial).collect();
         let cas = cas.iter().filter_map(|der| Certificate::parse(der));
         for it in cas.filter(Certificate::may_sign) {
-            let name = it.subject.plain();
+            let name = it.subject.canonical();
             let has_list = complete
                 .iter()
-                .any(|(list, der)| list.name.plain() == name && has_signed(&it, der));
+                .any(|(list, der)| list.name.canonical() == name && has_signed(&it, der));
             if !has_list && x509::seconds(it.not_after).is_some_and(|end| now <= end) {
                 missing.entry((*files.0.path).into()).or_default().insert(it.subject.spaced());
             }
@@ -191,5 +191,5 @@ fn replaces(new: &RevocationList<'_>, old: &RevocationList<'_>) -> bool {
     !new.is_partial
         && (new.scope.is_none() || new.scope == old.scope)
         && new.key_id.zip(old.key_id).is_none_or(|(new, old)| new == old)
-        && new.name.plain() == old.name.plain()
+        && new.name.canonical() == old.name.canonical()
 }

@@ -11,7 +11,7 @@ use bfd::Hops;
 use control::proxies;
 use diagnose::machine::HostSnapshot;
 use diagnose::machine::snapshot::{
-    AddressProbe, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
+    AddressProbe, Certificate, Folder, Interface, INTERFACE_SETTINGS, SETTINGS, Script,
 };
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
@@ -33,28 +33,28 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
 /// Collects the host state that these configurations depend on.
-pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
+pub fn collect_snapshot(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     let mut host = HostSnapshot {
         kernel: system::kernel(),
         cloud: system::cloud(),
         now: i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX),
-        clock_is_kept: sys::clock::is_synchronised().ok(),
-        lacks_timekeeper: system::lacks_timekeeper(),
+        is_clock_synchronized: sys::clock::is_synchronised().ok(),
+        lacks_ntp_client: system::lacks_timekeeper(),
         full_folders: system::full_folders(),
-        denied: system::denied(),
+        denied_capabilities: system::denied(),
         tracked_connections: number("net/netfilter/nf_conntrack_count"),
         programs: system::programs(),
         enabled: services::enabled(),
         lacks_systemd: !services::has_systemd(),
-        unwritten_file: Some(services::failover()).filter(|it| is_missing_or_empty(it)),
+        empty_config_file: Some(services::failover()).filter(|it| is_missing_or_empty(it)),
         edited: system::edited(),
-        tied: system::tied(),
+        dependents: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
         ..HostSnapshot::default()
     };
     if system::has_hidden_daemons() {
-        host.unseen.push(("programs", needs_root("other users' processes are hidden")));
+        host.unchecked.push(("programs", needs_root("other users' processes are hidden")));
     }
     if !model.virtual_servers.is_empty() {
         host.balancing = Some(system::modules());
@@ -62,7 +62,7 @@ pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     let (links, addresses) = match network() {
         Ok(found) => found,
         Err(error) => {
-            host.unseen.push(("interfaces", error.to_string()));
+            host.unchecked.push(("interfaces", error.to_string()));
             (Vec::new(), Vec::new())
         }
     };
@@ -71,7 +71,7 @@ pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
         let announced = addresses.iter().filter(|it| Some(it.ifindex) == announced);
         host.routing = system::routing(announced.map(|it| it.ip));
         if host.routing.is_none() && sys::users::own_ids().0 != 0 {
-            host.unseen.push(("announcements", needs_root("FRR does not respond")));
+            host.unchecked.push(("announcements", needs_root("FRR does not respond")));
         }
     }
     host.interfaces = links.iter().map(|link| interface(link, &addresses, model)).collect();
@@ -85,10 +85,10 @@ pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     if let Some(config) = proxy {
         host.certificates = certificates(config);
         host.expired_chains = expired::chains(binds(config), host.now);
-        host.ending_authorities = expired::expiring_cas(config, binds(config), host.now);
-        host.expired_lists = expired::lists(config, binds(config), host.now);
-        host.missing_lists = expired::missing_lists(config, binds(config), host.now);
-        host.unloaded_lists = expired::unloaded_lists(config, &proxies::revocation_lists());
+        host.expiring_ca_files = expired::expiring_cas(config, binds(config), host.now);
+        host.expired_crls = expired::lists(config, binds(config), host.now);
+        host.missing_crls = expired::missing_lists(config, binds(config), host.now);
+        host.unloaded_crls = expired::unloaded_lists(config, &proxies::revocation_lists());
         host.missing_folders = folders(config);
         host.unloaded_variables = unloaded_variables(config);
     }
@@ -110,7 +110,7 @@ fn drains(host: &mut HostSnapshot) {
                 .errno()
                 .is_some_and(|it| Error::from(it).kind() == ErrorKind::PermissionDenied) =>
         {
-            host.unseen.push(("drains", needs_root(&error.to_string())));
+            host.unchecked.push(("drains", needs_root(&error.to_string())));
         }
         result => host.drain_rules_error = result.err().map(|it| it.to_string()),
     }
@@ -173,7 +173,7 @@ fn interface(link: &Link, addresses: &[netlink::Address], model: &Model) -> Inte
 
 fn settings(links: &[Link]) -> BTreeMap<String, String> {
     let of_each =
-        links.iter().flat_map(|link| OF_INTERFACES.map(|key| key.replace('*', &link.name)));
+        links.iter().flat_map(|link| INTERFACE_SETTINGS.map(|key| key.replace('*', &link.name)));
     let keys = SETTINGS.map(str::to_owned).into_iter().chain(of_each);
     keys.filter_map(|key| Some((key.clone(), sys::sysctl::read(&key).ok()?))).collect()
 }
@@ -186,14 +186,14 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], host: &mut Ho
     let rules = match Ruleset::read() {
         Ok(rules) => rules,
         Err(error) => {
-            host.unseen.push(("firewall", needs_root(&error.to_string())));
+            host.unchecked.push(("firewall", needs_root(&error.to_string())));
             return;
         }
     };
     // iptables-legacy has separate rules.
     if std::fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|it| !it.trim().is_empty()) {
         let why = "iptables-legacy rules exist; see iptables-legacy-save".to_owned();
-        host.unseen.push(("firewall", why));
+        host.unchecked.push(("firewall", why));
     }
     let index = |name: &str| links.iter().find(|it| it.name == name).map_or(0, |it| it.index);
     let source = |instance: &Instance| {
@@ -208,11 +208,11 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], host: &mut Ho
         let first = || own?.addresses.iter().map(|it| it.address).find(usable);
         instance.source.or_else(first)
     };
-    host.barriers = Adverts::of(model, index, source).barriers(&rules);
+    host.barriers = Adverts::of(model, index, source).drops(&rules);
     check_bfd_ports(model, &rules, links, host);
     for endpoint in proxy.into_iter().flat_map(binds).flat_map(|it| &it.endpoints) {
         if let Endpoint::Ip(bound) = endpoint {
-            host.closed.extend(closed(*bound, model, &rules, links, index));
+            host.blocked_listeners.extend(closed(*bound, model, &rules, links, index));
         }
     }
 }
@@ -225,14 +225,14 @@ fn check_bfd_ports(model: &Model, rules: &Ruleset, links: &[Link], host: &mut Ho
     };
     for session in &model.bfd_instances {
         let hops = if session.multihop { Hops::Multiple } else { Hops::Single };
-        host.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), hops.port()));
+        host.blocked_bfd_ports.extend(dropped(None, Family::of(&session.neighbor), hops.port()));
     }
     // `fast_takeover` may use a configured single-hop session.
     if model.bfd_instances.iter().any(|it| !it.multihop) {
         return;
     }
-    let mut watched = model.vrrp.iter().filter(|it| it.settings.gains_by_bfd());
-    host.closed_takeover = watched.find_map(|it| {
+    let mut watched = model.vrrp.iter().filter(|it| it.settings.benefits_from_bfd());
+    host.blocked_takeover_port = watched.find_map(|it| {
         let interface = it.interface.as_deref()?;
         dropped(it.own_device.is_none().then_some(interface), it.family, Hops::Private.port())
     });
@@ -289,10 +289,10 @@ fn duplicates(
 ) {
     let used: Vec<&str> = model.vrrp.iter().filter_map(|it| it.interface.as_deref()).collect();
     if model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip().is_ipv6()) {
-        host.unseen.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
+        host.unchecked.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
     }
     // Whether the daemon's addresses can be recognised by their `IFA_PROTO`.
-    let is_marked = host.kernel >= Some(diagnose::machine::MARKS)
+    let is_marked = host.kernel >= Some(diagnose::machine::ADDRESS_PROTOCOL_VERSION)
         && host.programs.iter().any(|it| it.role == "keepalived" && it.is_ours);
     for link in links.iter().filter(|it| it.is_running() && used.contains(&it.name.as_str())) {
         let Ok(mac) = <[u8; 6]>::try_from(link.hw_address.as_slice()) else { continue };
@@ -308,11 +308,11 @@ fn duplicates(
             .collect();
         targets.sort_unstable();
         targets.dedup();
-        let probes: Vec<_> = targets.iter().copied().map(sys::who_has::Question::probe).collect();
+        let probes: Vec<_> = targets.iter().copied().map(sys::who_has::ArpRequest::probe).collect();
         let responses = match sys::who_has::who_has(link.index, mac, &probes, PROBE_TIMEOUT) {
             Ok(responses) => responses,
             Err(error) => {
-                host.unseen.push(("duplicate addresses", needs_root(&error.to_string())));
+                host.unchecked.push(("duplicate addresses", needs_root(&error.to_string())));
                 return;
             }
         };
@@ -335,11 +335,11 @@ fn duplicates(
                     .filter(|it| is_only_virtual(model, it.ip))
                     .map(|it| Network::new(it.ip, it.prefix_len));
                 let (is_ours, interface) = (here.is_some(), link.name.clone());
-                host.answers.push(AddressProbe {
+                host.address_probes.push(AddressProbe {
                     address: ip,
                     interface,
                     is_ours,
-                    by_hand,
+                    static_address: by_hand,
                     others,
                 });
             }
@@ -396,7 +396,7 @@ fn certificates<'a>(config: &'a Config) -> Vec<Certificate> {
         binds(config).flat_map(of_bind).map(|it| (it, true)).chain(others.map(|it| (it, false)));
     let served = proxies::certificates();
     for (certificate, is_of_frontend) in all {
-        let Some(time) = certificate.overdue(config) else { continue };
+        let Some(time) = certificate.overdue_period(config) else { continue };
         let (overdue, until) = (time.start, time.end);
         let path = certificate.path.clone();
         if found.iter().all(|it| it.path != path) {
@@ -435,7 +435,7 @@ fn folders(config: &Config) -> Vec<Folder> {
         let is_missing =
             path.is_absolute() && !path.exists() && !services::creates_directory(&path);
         if is_missing && found.iter().all(|it| it.path != path) {
-            found.push(Folder { path, keyword, without });
+            found.push(Folder { path, keyword, consequence: without });
         }
     }
     found

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use diagnose::machine::snapshot::{Bond, Modules, Program, Routing};
 use proxy_master::options as haproxy;
-use supervisor::machine::is_ours;
+use supervisor::machine::is_standfast;
 use supervisor::options as keepalived;
 
 use crate::services::{self, enabled};
@@ -93,7 +93,7 @@ pub(super) fn bond(interface: &str) -> Option<Bond> {
     };
     Some(Bond {
         monitoring: number("miimon"),
-        asks_arp: number("arp_interval") > 0,
+        has_arp_monitoring: number("arp_interval") > 0,
         ports: ports.split_whitespace().map(|it| (it.to_owned(), has_link(it))).collect(),
     })
 }
@@ -129,7 +129,7 @@ pub(super) fn routing(announced: impl Iterator<Item = IpAddr>) -> Option<Routing
     let router_id = summary.get("routerId").and_then(|it| it.as_str()?.parse().ok());
     Some(Routing {
         router_id,
-        told: advertised.collect(),
+        advertised: advertised.collect(),
         without_bfd: without_bfd().unwrap_or_default(),
     })
 }
@@ -314,7 +314,7 @@ fn daemons() -> impl Iterator<Item = (u32, &'static str)> {
     sys::process::ids().into_iter().flatten().filter_map(|pid| {
         let name = read(format!("/proc/{pid}/comm"))?;
         let role = process::name::original(&name)?;
-        let is_link = || fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| is_ours(&it));
+        let is_link = || fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| is_standfast(&it));
         (name == role || is_link()).then_some((pid, role))
     })
 }
@@ -333,7 +333,7 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
     let files = read(folder.join("cmdline")).and_then(|it| files(role, &it)).unwrap_or_default();
     let root = folder.join("root");
-    let (lost_file, named) = if role == "haproxy" || is_ours(&file) {
+    let (lost_file, named) = if role == "haproxy" || is_standfast(&file) {
         (lost_file(files, &root), None)
     } else {
         // Keepalived's default path depends on how it was built, so no file is reported as lost.
@@ -342,12 +342,12 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     Some(Program {
         role,
         pid,
-        is_ours: is_ours(&file),
+        is_ours: is_standfast(&file),
         is_replaced: is_replaced(&file),
         service,
         lost_file,
         listens: if role == "haproxy" { listens(&folder) } else { Vec::new() },
-        named: named.unwrap_or_default(),
+        configured_addresses: named.unwrap_or_default(),
         descriptors: used.zip(limit),
     })
 }

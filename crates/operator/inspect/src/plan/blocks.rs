@@ -219,7 +219,7 @@ pub(super) fn unmask(
 #[cfg(test)]
 mod tests {
     use control::daemon::{Configuration, Status};
-    use findings::render::whole;
+    use findings::render::mask_file;
 
     use super::*;
 
@@ -237,7 +237,7 @@ virtual_server 198.51.100.1 80 {\n lb_algo rr\n real_server 10.0.0.1 80 {
         let file =
             |text: &str| vec![ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
         let running = Configuration {
-            files: file(&whole::<Keepalived>(BEFORE)),
+            files: file(&mask_file::<Keepalived>(BEFORE)),
             password_digests: password_digests(&file(BEFORE)),
             ..Configuration::default()
         };

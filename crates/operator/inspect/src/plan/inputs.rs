@@ -144,7 +144,7 @@ fn date(seconds: Option<i64>) -> String {
 fn entries(subject: &str, old: &ListContent, new: &Reference) -> Option<Change> {
     // An ACL only tests whether any entry matches. A map returns the first match, unless it looks keys up.
     let is_ordered = new.is_map
-        && new.look("").iter().any(|(method, ..)| !matches!(method, Method::Str | Method::Ip));
+        && new.lookup("").iter().any(|(method, ..)| !matches!(method, Method::Str | Method::Ip));
     let Some(before) = &old.entries else {
         let what = match old.digest == new.digest {
             true => {

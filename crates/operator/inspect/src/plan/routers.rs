@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use control::Snapshot;
-use control::snapshot::{Instance as Live, Reach, State};
+use control::snapshot::{Instance as Live, AnnouncementState, State};
 use keepalived_conf::model::{Address, Instance, Model};
 
 use super::blocks::PLACEHOLDER;
@@ -41,7 +41,7 @@ pub(super) fn no_longer_announced(
     let mut changes = Vec::new();
     for before in &old.announcements {
         let mut live = snapshot.iter().flat_map(|snapshot| &snapshot.announcements);
-        let serves = live.any(|it| before.name == *it.name && it.state != Reach::Withdrawn);
+        let serves = live.any(|it| before.name == *it.name && it.state != AnnouncementState::Withdrawn);
         for ip in before.addresses.iter().map(Address::ip).filter(|ip| !kept.contains(ip)) {
             let what = match serves {
                 true => format!("{ip} is withdrawn without draining"),

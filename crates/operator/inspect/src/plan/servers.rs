@@ -81,7 +81,7 @@ fn service<'n>(
     status?.virtual_servers.iter().find(|it| {
         (it.protocol.is_empty() || it.protocol == virtual_server.protocol.word())
             && (it.settings.ip_version == 6) == (virtual_server.family == Family::V6)
-            && it.answers_to(&name)
+            && it.matches_name(&name)
     })
 }
 
@@ -93,13 +93,13 @@ fn live<'n>(
 ) -> impl Iterator<Item = &'n Live> + use<'n> {
     let servers = service(status, virtual_server).into_iter().flat_map(|it| &it.real_servers);
     let name = real_name(server);
-    servers.filter(move |it| it.answers_to(&name))
+    servers.filter(move |it| it.matches_name(&name))
 }
 
 /// Whether these settings keep a quorum, assuming that checks and overrides do not change and new servers are up.
 fn keeps_quorum(status: Option<&Balancing>, virtual_server: &VirtualServer) -> bool {
     let weight = |server: &RealServer| -> i64 {
-        let further: i64 = server.further_weights().iter().copied().map(i64::from).sum();
+        let further: i64 = server.other_weights().iter().copied().map(i64::from).sum();
         let configured = |default: u32| i64::from(server.weight.unwrap_or(default)) + further;
         let new_weight = |it: &Live| match it.order {
             Some(_) => i64::from(it.weight.effective),

@@ -78,8 +78,8 @@ fn request_is_reported_and_its_response_is_sent() {
     let mut harness = Harness::new();
     harness.open(0);
     let request = Message { session: 42, transaction: 7, packet: 8, body: Body::CommitSet };
-    assert_eq!(harness.receive(&request, 1), [Output::Asked(request.clone())]);
-    harness.session.answer(&request, Err((error::COMMIT_FAILED, 1)));
+    assert_eq!(harness.receive(&request, 1), [Output::Request(request.clone())]);
+    harness.session.respond(&request, Err((error::COMMIT_FAILED, 1)));
     harness.outputs();
     let Message { transaction: 7, packet: 8, body: Body::Response { error, index, .. }, .. } =
         harness.sent[0]
@@ -98,7 +98,7 @@ fn failure_is_reported_once_and_retries_back_off() {
         if harness.at(second) == [Output::Connect] {
             attempts.push(second);
             harness.session.handle(Input::Lost("connection refused"), seconds(second));
-            let expected = Output::Trouble("connection refused".into());
+            let expected = Output::Failed("connection refused".into());
             failures += harness.outputs().iter().filter(|output| **output == expected).count();
         }
     }
@@ -106,7 +106,7 @@ fn failure_is_reported_once_and_retries_back_off() {
     assert_eq!(failures, 1);
     harness.open(60);
     harness.session.handle(Input::Lost("gone"), seconds(61));
-    assert_eq!(harness.outputs(), [Output::Disconnect, Output::Trouble("gone".into())]);
+    assert_eq!(harness.outputs(), [Output::Disconnect, Output::Failed("gone".into())]);
     harness.sent.clear();
     harness.open(62);
 }
@@ -124,7 +124,7 @@ fn unresponsive_master_is_disconnected() {
     assert_eq!(harness.sent[0].body, Body::Ping);
     assert_eq!(harness.at(90), []);
     let outputs = harness.at(91);
-    assert!(matches!(&outputs[..], [Output::Disconnect, Output::Trouble(_)]), "{outputs:?}");
+    assert!(matches!(&outputs[..], [Output::Disconnect, Output::Failed(_)]), "{outputs:?}");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn duplicate_registration_is_retried_until_it_succeeds() {
     harness.session.handle(Input::Connected, seconds(0));
     harness.outputs();
     harness.respond(error::NONE, 0);
-    let taken = Output::Taken(SUBTREES[0].into());
+    let taken = Output::AlreadyRegistered(SUBTREES[0].into());
     assert_eq!(harness.respond(error::DUPLICATE_REGISTRATION, 0), [taken]);
     assert_eq!(harness.respond(error::NONE, 0), []);
     for (second, error) in [(15, error::DUPLICATE_REGISTRATION), (30, error::NONE)] {

@@ -133,7 +133,7 @@ impl Simulation {
             match output {
                 Output::Transmit(packet) => self.send(node, packet.payload),
                 Output::Change(change) => self.nodes[node].changes.push((self.now, change)),
-                Output::Stranger(_) => {}
+                Output::SessionRequest(_) => {}
             }
         }
     }
@@ -367,7 +367,7 @@ fn sparing_session_sends_at_most_a_quarter_interval_early() {
         sim.run((due - early * MS).since(sim.now));
         sim.sent = [0; 2];
         let now = sim.now;
-        sim.nodes[0].sessions.use_the_moment(now);
+        sim.nodes[0].sessions.send_early(now);
         sim.drain_outputs(0);
         assert_eq!(sim.sent[0], expected);
     }
@@ -469,11 +469,11 @@ fn accepted_session_request_brings_the_session_up() {
                         };
                         sessions[1 - node].handle(&arrival, now).expect("a valid packet");
                     }
-                    Output::Stranger(it) => {
+                    Output::SessionRequest(it) => {
                         assert_eq!(it.key, key(1));
-                        let far = bfd::Stranger { ttl: 254, ..it };
-                        assert!(sessions[node].welcome(&far, fast(3), now).is_err());
-                        sessions[node].welcome(&it, fast(3), now).expect("a valid TTL");
+                        let far = bfd::SessionRequest { ttl: 254, ..it };
+                        assert!(sessions[node].accept(&far, fast(3), now).is_err());
+                        sessions[node].accept(&it, fast(3), now).expect("a valid TTL");
                         requests += 1;
                     }
                     Output::Change(_) => {}

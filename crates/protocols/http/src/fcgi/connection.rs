@@ -25,13 +25,13 @@ const STDIN_RECORD_SIZE: usize = 32768;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Keep the connection open after a response (`FCGI_KEEP_CONN`).
-    pub keep: bool,
+    pub keep_conn: bool,
     /// Query the application's limits first (`FCGI_GET_VALUES`).
-    pub ask: bool,
+    pub get_values: bool,
     /// The application accepts concurrent requests.
     pub multiplexes: bool,
     /// The maximum number of concurrent requests.
-    pub requests: u32,
+    pub max_requests: u32,
     /// Larger response heads are rejected.
     pub head: Limits,
 }
@@ -39,7 +39,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         let head = Limits::default();
-        Self { keep: true, ask: false, multiplexes: false, requests: 1, head }
+        Self { keep_conn: true, get_values: false, multiplexes: false, max_requests: 1, head }
     }
 }
 
@@ -121,10 +121,10 @@ pub struct Connection<W> {
 }
 
 impl<W: Default> Connection<W> {
-    /// Queues `FCGI_GET_VALUES` if [`Settings::ask`] is set.
+    /// Queues `FCGI_GET_VALUES` if [`Settings::get_values`] is set.
     pub fn new(settings: Settings) -> Self {
         let mut out = Vec::new();
-        if settings.ask {
+        if settings.get_values {
             let mut names = Vec::new();
             record::write_pair(b"FCGI_MAX_REQS", b"", &mut names);
             record::write_pair(b"FCGI_MPXS_CONNS", b"", &mut names);
@@ -141,7 +141,7 @@ impl<W: Default> Connection<W> {
             errors: Vec::new(),
             out,
             sent: 0,
-            has_settings: !settings.ask,
+            has_settings: !settings.get_values,
             draining: false,
             ended: false,
         }
@@ -151,7 +151,7 @@ impl<W: Default> Connection<W> {
 
     /// Whether the connection never carries concurrent requests.
     pub fn is_exclusive(&self) -> bool {
-        !(self.settings.ask || self.settings.multiplexes && self.settings.requests > 1)
+        !(self.settings.get_values || self.settings.multiplexes && self.settings.max_requests > 1)
     }
 
     /// The bytes to send.
@@ -196,11 +196,11 @@ impl<W: Default> Connection<W> {
     }
 
     /// How many more requests may be sent now.
-    pub fn room_for_streams(&self) -> usize {
+    pub fn available_streams(&self) -> usize {
         if self.draining || self.ended {
             return 0;
         }
-        let limit = if self.settings.multiplexes { self.settings.requests.max(1) } else { 1 };
+        let limit = if self.settings.multiplexes { self.settings.max_requests.max(1) } else { 1 };
         (limit as usize).saturating_sub(self.requests.len())
     }
 
@@ -210,7 +210,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether new requests are refused.
-    pub fn is_parting(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.draining
     }
 
@@ -239,7 +239,7 @@ impl<W: Default> Connection<W> {
     /// Allocates a request ID, if one is [available](Self::room_for_streams). IDs rotate: a PHP script may keep writing
     /// after `fastcgi_finish_request()`, and that output must not become the next request's response.
     pub fn open(&mut self) -> Option<u32> {
-        if self.room_for_streams() == 0 {
+        if self.available_streams() == 0 {
             return None;
         }
         let mut ids = (self.last_id..u16::MAX).chain(0..self.last_id).map(|before| before + 1);
@@ -261,7 +261,7 @@ impl<W: Default> Connection<W> {
 
     /// Starts a request with its parameters. `ends`: it has no body.
     pub fn begin(&mut self, id: u32, parameters: &[u8], head_only: bool, ends: bool) {
-        let keep = u8::from(self.settings.keep);
+        let keep = u8::from(self.settings.keep_conn);
         let Some(request) = self.find(id) else { return };
         (request.head_only, request.request_sent) = (head_only, ends);
         let id = request.id;
@@ -277,7 +277,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// How many body bytes may be sent now. `None`: the request was reset or has finished.
-    pub fn room(&mut self, id: u32) -> Option<usize> {
+    pub fn send_capacity(&mut self, id: u32) -> Option<usize> {
         let full = self.output().len() >= MAX_OUTPUT;
         if full && !self.blocked.contains(&id) {
             self.blocked.push(id);
@@ -309,7 +309,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether the response is invalid, regardless of other errors.
-    pub fn is_broken(&mut self, id: u32) -> bool {
+    pub fn is_malformed(&mut self, id: u32) -> bool {
         self.find(id).is_some_and(|request| request.malformed)
     }
 
@@ -340,7 +340,7 @@ impl<W: Default> Connection<W> {
             return match request.reset {
                 true => Read::Reset,
                 false if request.response_ended => Read::End,
-                false => Read::Nothing,
+                false => Read::Pending,
             };
         }
         let length = data.len().min(buffer.len());
@@ -371,7 +371,7 @@ impl<W: Default> Connection<W> {
     /// Whether the request completed and the connection can be reused. The next request must wait for a [free
     /// slot](Self::room_for_streams), because the application may not have finished this one.
     pub fn is_reusable(&mut self, id: u32) -> bool {
-        let usable = self.settings.keep && !(self.draining || self.ended);
+        let usable = self.settings.keep_conn && !(self.draining || self.ended);
         usable && self.find(id).is_some_and(|it| it.response_ended && it.request_sent && !it.reset)
     }
 

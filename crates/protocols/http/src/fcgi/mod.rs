@@ -9,4 +9,4 @@ mod record;
 mod response;
 
 pub use connection::{Connection, Settings};
-pub use parameters::{CgiContext, Login, Refused, Script};
+pub use parameters::{CgiContext, Login, PathError, Script};

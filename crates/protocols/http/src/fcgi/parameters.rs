@@ -11,7 +11,7 @@ use crate::{Head, Version, spelling};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     pub name: Range<usize>,
-    pub rest: Option<Range<usize>>,
+    pub path_info: Option<Range<usize>>,
 }
 
 /// The identity in the `Authorization` header.
@@ -44,12 +44,12 @@ pub struct CgiContext<'a> {
     /// The body length in bytes.
     pub length: u64,
     /// Configured parameters that replace or extend the defaults. Each name occurs once.
-    pub own: Vec<(String, Vec<u8>)>,
+    pub overrides: Vec<(String, Vec<u8>)>,
 }
 
 /// Why a request cannot be mapped to a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum PathError {
     /// The request has no path.
     NoPath,
     /// The path has an invalid escape or an encoded NUL.
@@ -82,9 +82,9 @@ impl CgiContext<'_> {
         &self,
         request: &Head,
         split: impl Fn(&[u8]) -> Option<Script>,
-    ) -> Result<Vec<u8>, Refused> {
-        let mut writer = Writer { own: &self.own, out: Vec::with_capacity(1024) };
-        for (name, value) in request.fields() {
+    ) -> Result<Vec<u8>, PathError> {
+        let mut writer = Writer { own: &self.overrides, out: Vec::with_capacity(1024) };
+        for (name, value) in request.headers() {
             match name {
                 b"content-length" | b"transfer-encoding" => {}
                 b"content-type" => writer.add("CONTENT_TYPE", value),
@@ -95,7 +95,7 @@ impl CgiContext<'_> {
                 _ => writer.add(&format!("HTTP_{}", cgi_name(name)), value),
             }
         }
-        for (name, value) in &self.own {
+        for (name, value) in &self.overrides {
             write_pair(name.as_bytes(), value, &mut writer.out);
         }
         if let Some(login) = &self.login {
@@ -117,7 +117,7 @@ impl CgiContext<'_> {
         request: &Head,
         split: impl Fn(&[u8]) -> Option<Script>,
         writer: &mut Writer<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), PathError> {
         let origin_form =
             (request.version() == Version::Http2).then(|| crate::url::without_host(request));
         let target = origin_form.as_deref().unwrap_or(request.target());
@@ -133,15 +133,15 @@ impl CgiContext<'_> {
             None => request,
         };
         if request.path().first() != Some(&b'/') {
-            return Err(Refused::NoPath);
+            return Err(PathError::NoPath);
         }
-        let path = decoded(request.path()).ok_or(Refused::Path)?;
-        let found = split(&path).unwrap_or(Script { name: 0..path.len(), rest: None });
+        let path = decoded(request.path()).ok_or(PathError::Path)?;
+        let found = split(&path).unwrap_or(Script { name: 0..path.len(), path_info: None });
         let own = |name: &str| writer.override_for(name).map(<[u8]>::to_vec);
         let root = own("DOCUMENT_ROOT").unwrap_or_else(|| self.root.into());
         let script = own("SCRIPT_NAME");
         // A configured `SCRIPT_NAME` disables the derived `PATH_INFO`.
-        let rest = found.rest.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
+        let rest = found.path_info.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
         let rest = own("PATH_INFO").or(rest);
         let script = script.unwrap_or_else(|| {
             // Only the script name gets the index: a trailing slash in `PATH_INFO` is not a directory.
@@ -230,10 +230,10 @@ mod tests {
     fn php(path: &[u8]) -> Option<Script> {
         let end = path.windows(4).position(|it| it == b".php")? + 4;
         let rest = (path.get(end) == Some(&b'/')).then_some(end..path.len());
-        (end == path.len() || rest.is_some()).then_some(Script { name: 0..end, rest })
+        (end == path.len() || rest.is_some()).then_some(Script { name: 0..end, path_info: rest })
     }
 
-    fn write(request: &Head, context: &CgiContext<'_>) -> Result<Parameters, Refused> {
+    fn write(request: &Head, context: &CgiContext<'_>) -> Result<Parameters, PathError> {
         let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
         let written = context.write(request, php)?;
         let mut found = Parameters::new();
@@ -280,12 +280,12 @@ mod tests {
     #[test]
     fn invalid_paths_are_rejected() {
         for (target, error) in [
-            ("/a.jpg%00.php", Refused::Path),
-            ("/a%zz", Refused::Path),
-            ("/a%2", Refused::Path),
-            ("*", Refused::NoPath),
-            ("http://h", Refused::NoPath),
-            ("h:80", Refused::NoPath),
+            ("/a.jpg%00.php", PathError::Path),
+            ("/a%zz", PathError::Path),
+            ("/a%2", PathError::Path),
+            ("*", PathError::NoPath),
+            ("http://h", PathError::NoPath),
+            ("h:80", PathError::NoPath),
         ] {
             let request = Head::request(b"GET", target.as_bytes(), Version::Http11);
             assert_eq!(write(&request, &context()), Err(error), "{target}");
@@ -342,7 +342,7 @@ mod tests {
         let found = write_http2(b"https://h?a").unwrap();
         assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/?a", "/index.php"]);
         assert_eq!(found["QUERY_STRING"], "a");
-        assert_eq!(write_http2(b"items/7"), Err(Refused::NoPath));
+        assert_eq!(write_http2(b"items/7"), Err(PathError::NoPath));
     }
 
     #[test]
@@ -351,7 +351,7 @@ mod tests {
             let own = vec![(name.to_owned(), value.as_bytes().to_vec())];
             let mut request = Head::request(b"GET", b"/x.php/y?z", Version::Http11);
             request.add(b"host", b"h");
-            write(&request, &CgiContext { own, ..context() }).expect("a path")
+            write(&request, &CgiContext { overrides: own, ..context() }).expect("a path")
         };
         assert_eq!(own("DOCUMENT_ROOT", "/o")["SCRIPT_FILENAME"], "/o/x.php");
         assert_eq!(own("DOCUMENT_ROOT", "/o")["PATH_TRANSLATED"], "/o/y");

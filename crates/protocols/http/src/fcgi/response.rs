@@ -93,7 +93,7 @@ mod tests {
     fn space_in_a_header_name_is_tolerated() {
         let text = [STATUS_LINE, b"Content-Type : a/b\r\nx y: 1\r\n\r\n"].concat();
         let (head, _) = read(&text, b"GET", &Limits::default()).unwrap().unwrap();
-        assert_eq!(head.fields().collect::<Vec<_>>(), [(&b"content-type"[..], &b"a/b"[..])]);
+        assert_eq!(head.headers().collect::<Vec<_>>(), [(&b"content-type"[..], &b"a/b"[..])]);
     }
 
     #[test]

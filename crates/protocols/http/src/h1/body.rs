@@ -9,7 +9,7 @@ use crate::spelling::Names;
 use crate::{Head, list};
 
 /// The maximum length of a chunk size line, in bytes. A longer one is treated as an attack.
-pub const LONGEST_CHUNK_LINE: usize = 8192;
+pub const MAX_CHUNK_LINE: usize = 8192;
 
 /// The maximum for [`Body::tolerant`]: 4096 bytes and the LF.
 const MAX_TOLERATED_LINE: usize = 4097;
@@ -76,13 +76,13 @@ pub struct Piece {
     pub data: Range<usize>,
     /// The bytes to forward instead of the consumed ones, or `None` to forward those unchanged. Only chunk lines that
     /// are ambiguous or arrived in parts are rewritten; `data` is then empty.
-    pub instead: Option<Vec<u8>>,
+    pub replacement: Option<Vec<u8>>,
 }
 
 impl Piece {
     /// The bytes to forward for this step.
     pub fn wire<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
-        self.instead.as_deref().unwrap_or(&input[..self.consumed])
+        self.replacement.as_deref().unwrap_or(&input[..self.consumed])
     }
 }
 
@@ -130,9 +130,9 @@ impl Body {
     }
 
     /// How many data bytes precede the next framing. They may bypass the parser (`splice`) if the caller reports them
-    /// to [`Self::passed`]. `u64::MAX`: everything until the sender closes.
+    /// to [`Self::skip_data`]. `u64::MAX`: everything until the sender closes.
     #[inline]
-    pub fn plain(&self) -> u64 {
+    pub fn spliceable_len(&self) -> u64 {
         match self.state {
             State::Length(left) | State::Data(left) => left,
             State::UntilClose => u64::MAX,
@@ -140,9 +140,9 @@ impl Body {
         }
     }
 
-    /// Records that `count` of the bytes in [`Self::plain`] were forwarded.
+    /// Records that `count` of the bytes in [`Self::spliceable_len`] were forwarded.
     #[inline]
-    pub fn passed(&mut self, count: u64) {
+    pub fn skip_data(&mut self, count: u64) {
         self.state = match self.state {
             State::Length(left) if left <= count => State::Done,
             State::Length(left) => State::Length(left - count),
@@ -196,10 +196,10 @@ impl Body {
     #[inline]
     fn data(&mut self, input: &[u8], start: usize) -> Piece {
         let available = (input.len() - start) as u64;
-        let length = self.plain().min(available);
-        self.passed(length);
+        let length = self.spliceable_len().min(available);
+        self.skip_data(length);
         let end = start + length as usize;
-        Piece { consumed: end, data: start..end, instead: None }
+        Piece { consumed: end, data: start..end, replacement: None }
     }
 
     /// Consumes chunk data, and the CRLF after it if present.
@@ -220,7 +220,7 @@ impl Body {
             if !self.is_tolerant {
                 size_line(self.partial.get(..EARLY_CHECK_LENGTH).unwrap_or(&self.partial))?;
             }
-            return Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) });
+            return Ok(Piece { consumed: input.len(), data: 0..0, replacement: Some(Vec::new()) });
         };
         let whole = self.partial.is_empty();
         let line = if whole { &input[..length] } else { &self.partial };
@@ -235,7 +235,7 @@ impl Body {
         if !(whole && plain) {
             let mut instead = Vec::with_capacity(18);
             write_chunk_size(size, &mut instead);
-            return Ok(Piece { consumed: length, data: 0..0, instead: Some(instead) });
+            return Ok(Piece { consumed: length, data: 0..0, replacement: Some(instead) });
         }
         if size > 0 {
             return Ok(self.chunk_data(input, length));
@@ -253,7 +253,7 @@ impl Body {
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
-        let limit = if self.is_tolerant { MAX_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
+        let limit = if self.is_tolerant { MAX_TOLERATED_LINE } else { MAX_CHUNK_LINE };
         if self.partial.len() + length > limit {
             return Err(Malformed::new("a chunk line is too long", 0));
         }
@@ -275,7 +275,7 @@ impl Body {
             consumed += end + 1;
             if self.is_tolerant && tolerant::ends_trailers(&self.partial) {
                 self.state = State::Done;
-                return Ok(Piece { consumed, data: 0..0, instead: Some(b"\r\n".to_vec()) });
+                return Ok(Piece { consumed, data: 0..0, replacement: Some(b"\r\n".to_vec()) });
             }
             let last =
                 self.partial.strip_suffix(b"\r\n").or_else(|| self.partial.strip_suffix(b"\n"));
@@ -283,11 +283,11 @@ impl Body {
                 let instead =
                     Some(trailers(&std::mem::take(&mut self.partial), &self.dropped_trailers)?);
                 self.state = State::Done;
-                return Ok(Piece { consumed, data: 0..0, instead });
+                return Ok(Piece { consumed, data: 0..0, replacement: instead });
             }
         }
         self.buffer(&input[consumed..])?;
-        Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) })
+        Ok(Piece { consumed: input.len(), data: 0..0, replacement: Some(Vec::new()) })
     }
 
     fn buffer(&mut self, more: &[u8]) -> Result<(), Malformed> {
@@ -336,10 +336,10 @@ fn check_after_size(line: &[u8], digits: usize) -> Result<(), Malformed> {
 
 /// Validates and rewrites the trailers, without those that affect framing or routing.
 fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
-    let mut head = Head::spare();
+    let mut head = Head::from_pool();
     lines::read_trailers(section, &mut head)?;
     let mut out = Vec::with_capacity(section.len() + 2);
-    for (name, value) in head.fields() {
+    for (name, value) in head.headers() {
         if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection")
             && !dropped.contains(name)
         {
@@ -347,6 +347,6 @@ fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
         }
     }
     out.extend_from_slice(b"\r\n");
-    head.give_back();
+    head.recycle();
     Ok(out)
 }

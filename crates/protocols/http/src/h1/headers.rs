@@ -69,7 +69,7 @@ pub(super) fn request(
     let connect = head.method() == b"CONNECT";
     if !host_matches && (connect || head.target().first() != Some(&b'/')) {
         // Preceding headers may have been removed since the scan.
-        let host = head.fields().position(|(name, _)| name == b"host");
+        let host = head.headers().position(|(name, _)| name == b"host");
         host::check(head, host, lenient).map_err(|what| Malformed::new(what, length))?;
     }
     let mut parsed = Parsed {

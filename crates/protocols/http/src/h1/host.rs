@@ -16,8 +16,8 @@ pub(super) fn check(
 }
 
 /// Whether every server derives the same host and path from the request. Lenient parsing also accepts other requests.
-pub fn is_unequivocal(request: &Head) -> bool {
-    let (target, host) = (request.target(), request.fields().position(|(name, _)| name == b"host"));
+pub fn has_unambiguous_target(request: &Head) -> bool {
+    let (target, host) = (request.target(), request.headers().position(|(name, _)| name == b"host"));
     // An HTTP/2 target is always a URL, even if a rule has removed `Host`.
     let has_host = host.is_some() || request.version() == Version::Http2;
     let agrees = || has_host && same_host(&mut request.clone(), host).is_ok();
@@ -27,7 +27,7 @@ pub fn is_unequivocal(request: &Head) -> bool {
 }
 
 /// Whether the target is neither a path nor a URL. Rules find no path in `admin`, but some servers do.
-pub fn has_formless_target(request: &Head) -> bool {
+pub fn has_invalid_target_form(request: &Head) -> bool {
     let target = request.target();
     let has_form = target.starts_with(b"/")
         || target == b"*" && allows_asterisk(request)

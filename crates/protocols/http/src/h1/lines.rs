@@ -148,7 +148,7 @@ impl Reader<'_> {
                 false
             }
         };
-        if only_line { Ok(()) } else { self.headers(head, limits.fields) }
+        if only_line { Ok(()) } else { self.headers(head, limits.headers) }
     }
 
     /// Returns whether the line is the whole request, as in HTTP/0.9.

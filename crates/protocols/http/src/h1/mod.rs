@@ -13,10 +13,10 @@ pub mod tolerant;
 mod write;
 
 pub(crate) use body::trailer_limit;
-pub use body::{Body, LONGEST_CHUNK_LINE, Piece, allow_trailers};
+pub use body::{Body, MAX_CHUNK_LINE, Piece, allow_trailers};
 pub(crate) use headers::{has_valid_length, offers_http2};
 pub(crate) use host::without_default_port;
-pub use host::{has_formless_target, is_unequivocal};
+pub use host::{has_invalid_target_form, has_unambiguous_target};
 pub(crate) use lines::{MAX_NAME_LENGTH, is_token, text_end};
 pub(crate) use write::status_digits;
 pub use write::{Writer, write_chunk_size, write_head};
@@ -31,13 +31,13 @@ pub struct Limits {
     /// Bytes from the start line to the empty line.
     pub head: usize,
     /// The number of headers plus the start line, as `tune.http.maxhdr` counts.
-    pub fields: usize,
+    pub headers: usize,
 }
 
 impl Default for Limits {
     /// HAProxy's defaults: `tune.bufsize` minus `tune.maxrewrite`, and `tune.http.maxhdr`.
     fn default() -> Self {
-        Self { head: 15360, fields: 101 }
+        Self { head: 15360, headers: 101 }
     }
 }
 

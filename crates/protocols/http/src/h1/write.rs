@@ -39,7 +39,7 @@ impl Writer<'_> {
         if self.case.is_empty() {
             head.write_headers(out);
         } else {
-            for (name, value) in head.fields() {
+            for (name, value) in head.headers() {
                 crate::head::write_header(self.name(name), value, out);
             }
         }

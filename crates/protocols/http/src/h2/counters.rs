@@ -2,7 +2,7 @@
 
 /// Frames, errors and streams, since they were last [taken](super::Connection::take_tally).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct FrameCounters {
     /// Received `HEADERS` frames.
     pub headers: u32,
     /// Received `DATA` frames.

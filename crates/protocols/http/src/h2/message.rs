@@ -151,7 +151,7 @@ fn add_headers(headers: &HeaderList, head: &mut Head, skip_host: bool) -> Result
 }
 
 /// A placeholder for the WebSocket key, which HTTP/2 does not use. The code that forwards the request generates one.
-pub const NO_KEY: &[u8; 24] = b"AAAAAAAAAAAAAAAAAAAAAA==";
+pub const PLACEHOLDER_KEY: &[u8; 24] = b"AAAAAAAAAAAAAAAAAAAAAA==";
 
 /// Builds a request head. `ended`: there is no body.
 pub(crate) fn request(
@@ -219,7 +219,7 @@ pub(crate) fn request(
         head.add(b"upgrade", protocol);
         // Another proxy may have forwarded its client's key. Servers reject two keys.
         if protocol.eq_ignore_ascii_case(b"websocket") && !head.has(b"sec-websocket-key") {
-            head.add(b"sec-websocket-key", NO_KEY);
+            head.add(b"sec-websocket-key", PLACEHOLDER_KEY);
         }
     }
     let parsed = h1::check_request(head, whole)
@@ -280,7 +280,7 @@ fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, MessageError> {
 pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     let status = if head.status() == 101 { 200 } else { head.status() };
     put(b":status", &h1::status_digits(status));
-    for (name, value) in head.fields() {
+    for (name, value) in head.headers() {
         if !is_forbidden(name, value) {
             // Rules may leave space around a value, which makes the message malformed (RFC 9113, section 8.2.1).
             put(name, list::trim(value));
@@ -331,7 +331,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     if let Some(protocol) = protocol {
         put(b":protocol", protocol);
     }
-    for (name, value) in head.fields() {
+    for (name, value) in head.headers() {
         if !(is_forbidden(name, value) || name == b"host") {
             put(name, list::trim(value));
         }
@@ -340,17 +340,17 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
 
 /// Converts trailers to HTTP/1 header lines, without those that affect framing or routing.
 pub(crate) fn trailers(headers: &HeaderList, out: &mut Vec<u8>) -> Result<(), MessageError> {
-    let mut head = Head::spare();
+    let mut head = Head::from_pool();
     head.take_lines(headers.text(), Version::Http2, 0);
     add_headers(headers, &mut head, true)?;
     if headers.iter().any(|(name, _)| name.first() == Some(&b':')) {
         return Err(Malformed);
     }
     out.reserve(headers.text().len());
-    for (name, value) in head.fields().filter(|(name, _)| *name != b"content-length") {
+    for (name, value) in head.headers().filter(|(name, _)| *name != b"content-length") {
         crate::head::write_header(name, value, out);
     }
-    head.give_back();
+    head.recycle();
     Ok(())
 }
 

@@ -14,9 +14,9 @@ mod pool;
 mod reset_allowance;
 mod stream;
 
-pub use connection::{Connection, MAX_OUTPUT, Malformed, Read, Role, Settings, WAITED};
-pub use counters::Tally;
+pub use connection::{Connection, MAX_OUTPUT, Malformed, Read, Role, Settings, CANCEL_GRACE_MS};
+pub use counters::FrameCounters;
 pub use frame::{PREFACE, Reason};
 pub use loan::limit_window_growth;
-pub use message::{NO_KEY, protocol};
-pub use reset_allowance::Pace;
+pub use message::{PLACEHOLDER_KEY, protocol};
+pub use reset_allowance::ResetAllowance;

@@ -9,12 +9,12 @@ const MAX_STALL_MS: u64 = 2000;
 
 /// A token bucket for the streams that a client may abort without counting as a flood.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct ResetAllowance {
     /// The time up to which the allowance is used, multiplied by [`RESETS_PER_MILLISECOND`].
     used: u64,
 }
 
-impl Pace {
+impl ResetAllowance {
     /// For a connection that starts at `now`, in milliseconds.
     #[must_use]
     pub fn since(now: u64) -> Self {
@@ -22,7 +22,7 @@ impl Pace {
     }
 
     /// Uses the allowance for one aborted stream. Returns `false` if none is left.
-    pub fn excuses(&mut self, now: u64) -> bool {
+    pub fn try_consume(&mut self, now: u64) -> bool {
         self.used = self.used.max(now.saturating_sub(MAX_STALL_MS) * RESETS_PER_MILLISECOND);
         let is_allowed = self.used < now * RESETS_PER_MILLISECOND;
         self.used += u64::from(is_allowed);

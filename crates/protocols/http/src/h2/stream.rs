@@ -40,7 +40,7 @@ pub(super) struct Stream<W> {
     pub(super) reset_by_peer: bool,
     /// The error code of the peer's `RST_STREAM`.
     pub(super) reset_code: u32,
-    /// From this time on, a client may cancel the stream without penalty: see [`super::WAITED`].
+    /// From this time on, a client may cancel the stream without penalty: see [`super::CANCEL_GRACE_MS`].
     pub(super) cancel_allowed_at: u64,
     /// We reset it because of invalid or oversized headers, or one of its frames has ended the connection.
     pub(super) malformed: bool,

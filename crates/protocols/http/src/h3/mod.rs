@@ -8,7 +8,7 @@ mod peer;
 mod qpack;
 mod request;
 
-pub use peer::{Peer, Seen};
+pub use peer::{Peer, PeerState};
 pub use request::{Reader, Request};
 
 use crate::Head;

@@ -7,14 +7,14 @@ const MAX_CONTROL_FRAME: u64 = 4096;
 
 /// The state that a client's unidirectional streams share. The client may open each type once.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct PeerState {
     control: bool,
     encoder: bool,
     decoder: bool,
     /// The client has sent `GOAWAY`.
-    pub leaving: bool,
+    pub goaway_received: bool,
     /// The number of frames that made no progress.
-    pub nuisance: u32,
+    pub flood_score: u32,
 }
 
 /// The type of a unidirectional stream.
@@ -45,7 +45,7 @@ pub struct Peer {
 
 impl Peer {
     /// Processes received bytes. An error ends the connection.
-    pub fn receive(&mut self, mut input: &[u8], state: &mut Seen) -> Result<(), Code> {
+    pub fn receive(&mut self, mut input: &[u8], state: &mut PeerState) -> Result<(), Code> {
         if self.stream_type.is_none() {
             let whole = [&self.partial[..], input].concat();
             let mut rest = &whole[..];
@@ -112,7 +112,7 @@ impl Peer {
         Ok(())
     }
 
-    fn control(&mut self, input: &[u8], state: &mut Seen) -> Result<(), Code> {
+    fn control(&mut self, input: &[u8], state: &mut PeerState) -> Result<(), Code> {
         let mut partial = std::mem::take(&mut self.partial);
         partial.extend_from_slice(input);
         let mut rest = &partial[..];
@@ -138,7 +138,7 @@ impl Peer {
                 _ => false,
             };
             if !known {
-                state.nuisance += 1;
+                state.flood_score += 1;
                 (rest, self.skipped) = (after, length);
                 continue;
             }
@@ -152,12 +152,12 @@ impl Peer {
                 settings(payload)?;
                 continue;
             }
-            state.nuisance += 1;
+            state.flood_score += 1;
             let mut bytes = payload;
             let value = read_varint(&mut bytes).filter(|_| bytes.is_empty());
             let value = value.ok_or(Code::Frame)?;
             match kind {
-                kind::GOAWAY => state.leaving = true,
+                kind::GOAWAY => state.goaway_received = true,
                 kind::MAX_PUSH_ID if value >= self.max_push_id => self.max_push_id = value,
                 // We never push, and `MAX_PUSH_ID` must not decrease.
                 _ => return Err(Code::Id),
@@ -187,10 +187,10 @@ mod tests {
     use super::*;
 
     /// Parses the input at once and byte by byte, and checks that both agree.
-    fn parse(input: &[u8]) -> Result<Seen, Code> {
-        let (mut state, mut peer) = (Seen::default(), Peer::default());
+    fn parse(input: &[u8]) -> Result<PeerState, Code> {
+        let (mut state, mut peer) = (PeerState::default(), Peer::default());
         let whole = peer.receive(input, &mut state).map(|()| state);
-        let (mut state, mut peer) = (Seen::default(), Peer::default());
+        let (mut state, mut peer) = (PeerState::default(), Peer::default());
         let bytewise = input.iter().try_for_each(|byte| peer.receive(&[*byte], &mut state));
         assert_eq!(whole.as_ref().err(), bytewise.as_ref().err(), "{input:x?}");
         whole
@@ -198,8 +198,8 @@ mod tests {
 
     #[test]
     fn valid_streams_are_accepted() {
-        assert!(!parse(&[0, 4, 2, 6, 37]).unwrap().leaving);
-        assert!(parse(&[0, 4, 0, 0x40, 0x21, 3, 1, 2, 3, 13, 1, 5, 7, 1, 0]).unwrap().leaving);
+        assert!(!parse(&[0, 4, 2, 6, 37]).unwrap().goaway_received);
+        assert!(parse(&[0, 4, 0, 0x40, 0x21, 3, 1, 2, 3, 13, 1, 5, 7, 1, 0]).unwrap().goaway_received);
         assert!(parse(&[2, 0x20]).is_ok());
         assert!(parse(&[3, 0x44, 0x7f, 0x80, 1, 0x41]).is_ok());
         assert!(parse(&[0x21, 1, 2, 3]).is_ok(), "an unknown stream type");
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn critical_streams_cannot_be_closed_or_repeated() {
-        let (mut state, mut first) = (Seen::default(), Peer::default());
+        let (mut state, mut first) = (PeerState::default(), Peer::default());
         first.receive(&[0, 4, 0], &mut state).unwrap();
         assert_eq!(first.end(), Err(Code::ClosedCriticalStream));
         assert_eq!(Peer::default().receive(&[0], &mut state), Err(Code::StreamCreation));

@@ -11,7 +11,7 @@ use crate::{Head, Version};
 pub struct Reader {
     limits: Limits,
     /// The number of frames that made no progress.
-    pub nuisance: u32,
+    pub flood_score: u32,
     headers: HeaderList,
 }
 
@@ -112,8 +112,8 @@ impl Request {
         let unexpected = Err(Failure::Connection(Code::FrameUnexpected));
         let frame = match (kind, self.phase) {
             (kind::DATA, Phase::Data) => {
-                self.settle(reader)?;
-                reader.nuisance += u32::from(length == 0);
+                self.decode_head(reader)?;
+                reader.flood_score += u32::from(length == 0);
                 // The data must not exceed `Content-Length`.
                 if let Some(expected) = &mut self.expected {
                     let left = expected.checked_sub(length);
@@ -122,7 +122,7 @@ impl Request {
                 Frame::Data(length)
             }
             (kind::HEADERS, Phase::Head | Phase::Data) => {
-                self.settle(reader)?;
+                self.decode_head(reader)?;
                 // An encoded head is rarely larger than the decoded one.
                 if length > 2 * reader.limits.head as u64 + 1024 {
                     if self.phase == Phase::Data {
@@ -148,7 +148,7 @@ impl Request {
             (kind, _) if kind::is_reserved(kind) => return unexpected,
             // Unknown frame types are ignored (9).
             _ => {
-                reader.nuisance += 1;
+                reader.flood_score += 1;
                 Frame::Skipped(length)
             }
         };
@@ -172,9 +172,9 @@ impl Request {
     }
 
     /// Decodes the pending head, if any. Call it when no more input is available for now.
-    pub fn settle(&mut self, reader: &mut Reader) -> Result<(), Failure> {
+    pub fn decode_head(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         let Some(block) = self.block.take() else { return Ok(()) };
-        let mut head = Head::spare();
+        let mut head = Head::from_pool();
         let read = match &block {
             Some(block) => {
                 reader.read(block)?;
@@ -210,7 +210,7 @@ impl Request {
         if self.phase == Phase::Head {
             return Err(Failure::Stream(Code::RequestIncomplete));
         }
-        self.settle(reader)?;
+        self.decode_head(reader)?;
         match self.expected {
             None | Some(0) => Ok(()),
             Some(_) => Err(Failure::Stream(Code::Message)),
@@ -262,7 +262,7 @@ impl Reader {
     }
 
     fn read(&mut self, block: &[u8]) -> Result<(), Failure> {
-        self.headers.restart(self.limits.head, self.limits.fields);
+        self.headers.restart(self.limits.head, self.limits.headers);
         let read = qpack::read(block, &mut self.headers);
         read.map_err(|_| Failure::Connection(Code::Decompression))
     }
@@ -318,7 +318,7 @@ mod tests {
         let mut buffer = [0; 9];
         assert_eq!((request.read(&mut buffer), &buffer[..3]), (3, &b"abc"[..]));
         assert_eq!(request.take_trailers(), b"x-sum: 3\r\n");
-        assert_eq!(reader.nuisance, 1, "an unknown frame type");
+        assert_eq!(reader.flood_score, 1, "an unknown frame type");
     }
 
     #[test]

@@ -123,7 +123,7 @@ fn late_script_output_does_not_reach_the_next_request() {
 
 #[test]
 fn request_ids_wrap_and_skip_those_in_use() {
-    let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
+    let settings = Settings { multiplexes: true, max_requests: 2, ..Settings::default() };
     let mut connection = Connection::<()>::new(settings);
     assert_eq!(connection.open(), Some(1));
     for id in 2..=u16::MAX {
@@ -137,18 +137,18 @@ fn request_ids_wrap_and_skip_those_in_use() {
 
 #[test]
 fn early_release_aborts_the_request_and_keeps_its_id() {
-    let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
+    let settings = Settings { multiplexes: true, max_requests: 2, ..Settings::default() };
     let mut connection = Connection::<()>::new(settings);
     let id = connection.open().expect("a free request ID");
     connection.begin(id, b"", false, true);
     connection.sent(connection.output().len());
     connection.release(id);
     assert_eq!(connection.output(), record(2, 1, b""));
-    assert_eq!((connection.streams(), connection.room_for_streams()), (0, 1));
+    assert_eq!((connection.streams(), connection.available_streams()), (0, 1));
     assert_eq!(connection.open(), Some(2));
     connection.receive(&record(6, 1, b"a: b\r\n\r\ndiscarded"));
     connection.receive(&record(3, 1, &[0; 8]));
-    assert_eq!(connection.room_for_streams(), 1);
+    assert_eq!(connection.available_streams(), 1);
     assert!(!connection.is_full());
 }
 
@@ -172,7 +172,7 @@ fn script_without_a_head_is_distinguished_from_a_rejected_request() {
         connection.begin(id, b"", false, true);
         connection.receive(output);
         connection.end();
-        connection.is_broken(id)
+        connection.is_malformed(id)
     };
     assert!(is_broken(&[record(6, 1, b"a: b\r\n"), record(6, 1, b"")].concat()));
     assert!(is_broken(&record(3, 1, &[0; 8])));
@@ -182,13 +182,13 @@ fn script_without_a_head_is_distinguished_from_a_rejected_request() {
 
 #[test]
 fn get_values_result_sets_the_request_limit() {
-    let settings = Settings { ask: true, multiplexes: true, requests: 3, ..Settings::default() };
+    let settings = Settings { get_values: true, multiplexes: true, max_requests: 3, ..Settings::default() };
     let streams_after = |values: &[u8]| {
         let mut connection = Connection::<()>::new(settings);
         assert!(!connection.has_peer_settings());
         connection.receive(&record(10, 0, values));
         assert!(connection.has_peer_settings());
-        connection.room_for_streams()
+        connection.available_streams()
     };
     assert_eq!(streams_after(b"\x0d\x02FCGI_MAX_REQS50\x0f\x01FCGI_MPXS_CONNS1"), 50);
     assert_eq!(streams_after(b"\x0f\x01FCGI_MPXS_CONNS0"), 1);

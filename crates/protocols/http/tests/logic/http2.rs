@@ -5,7 +5,7 @@ mod client_server;
 
 use http::Head;
 use http::h1::{Framing, write_head};
-use http::h2::{Connection, PREFACE, Read, Reason, Role, Settings, WAITED};
+use http::h2::{Connection, PREFACE, Read, Reason, Role, Settings, CANCEL_GRACE_MS};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -145,7 +145,7 @@ fn cookies_count_as_one_joined_header() {
     let cookie = "a".repeat(97);
     // HAProxy serves 153 of them.
     for (count, is_served) in [(153, true), (156, false)] {
-        let head = http::h1::Limits { head: 15_360, fields: 202 };
+        let head = http::h1::Limits { head: 15_360, headers: 202 };
         let mut server =
             Server(Connection::new(Role::Server, Settings { head, ..Settings::default() }));
         server.feed(&[&PREFACE[..], &frame(SETTINGS, 0, 0, b"")].concat());
@@ -267,7 +267,7 @@ fn reading_a_body_updates_the_window_and_yields_trailers() {
     assert_eq!(server.0.read(1, &mut buffer), Read::Data(2));
     assert_eq!(&buffer, b"ab");
     assert_eq!(server.0.read(1, &mut buffer), Read::Data(1));
-    assert_eq!(server.0.read(1, &mut buffer), Read::Nothing);
+    assert_eq!(server.0.read(1, &mut buffer), Read::Pending);
     let output = server.take_frames();
     assert!(
         output.iter().any(|it| (it.0, it.2) == (WINDOW_UPDATE, 1) && it.3[3] == 6),
@@ -290,15 +290,15 @@ fn response_respects_the_clients_window() {
     response.add(b"x", b"y");
     server.0.send_head(1, &response, false, b"");
     assert_eq!(server.take_frames(), [(HEADERS, END_HEADERS, 1, b"\x88\0\x01x\x01y".to_vec())]);
-    assert_eq!(server.0.room(1), Some(5));
+    assert_eq!(server.0.send_capacity(1), Some(5));
     server.0.send(1, b"12345", false);
-    assert_eq!(server.0.room(1), Some(0));
+    assert_eq!(server.0.send_capacity(1), Some(0));
     server.feed(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 2]));
-    assert_eq!(server.0.room(1), Some(2));
+    assert_eq!(server.0.send_capacity(1), Some(2));
     server.feed(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));
-    assert_eq!(server.0.room(1), Some(0), "the window is negative");
+    assert_eq!(server.0.send_capacity(1), Some(0), "the window is negative");
     server.feed(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]));
-    assert_eq!(server.0.room(1), None);
+    assert_eq!(server.0.send_capacity(1), None);
 }
 
 #[test]
@@ -455,12 +455,12 @@ fn survives_cancellations(after: u64, status: u16) -> bool {
 
 #[test]
 fn cancelling_late_or_after_a_response_is_not_a_flood() {
-    assert!(survives_cancellations(WAITED, 100) && survives_cancellations(0, 413));
-    assert!(!survives_cancellations(WAITED - 1, 100));
+    assert!(survives_cancellations(CANCEL_GRACE_MS, 100) && survives_cancellations(0, 413));
+    assert!(!survives_cancellations(CANCEL_GRACE_MS - 1, 100));
     // Only the first reset of a stream is free.
     let mut server = Server::new();
     server.send_headers(1, WHOLE, &GET);
-    server.0.set_time(WAITED);
+    server.0.set_time(CANCEL_GRACE_MS);
     let resets = frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]).repeat(10_002);
     server.assert_goaway(&resets, Reason::EnhanceYourCalm);
 }
@@ -471,7 +471,7 @@ fn input_pauses_for_a_client_that_does_not_read() {
     let pings = frame(PING, 0, 0, &[0; 8]).repeat(900);
     let mut taken = 0;
     for _ in 0..20 {
-        server.0.calm_down();
+        server.0.reset_flood_score();
         taken += server.0.receive(&pings);
     }
     assert!(taken < 70_000 && server.0.is_full(), "{taken}");
@@ -490,11 +490,11 @@ fn replies_queued_behind_a_download_are_bounded() {
         for id in (3..60_000).step_by(2) {
             let (flags, id) =
                 if kind == HEADERS { (WHOLE, id) } else { (0, (kind == DATA).into()) };
-            server.calm_down();
+            server.reset_flood_score();
             server.receive(&frame(kind, flags, id, &payload));
             // Send short responses while they fit, then empty ones.
             while let Some(id) = server.accept() {
-                let capacity = server.room_for(id, 100).unwrap_or(0);
+                let capacity = server.send_capacity_for(id, 100).unwrap_or(0);
                 server.send(id, &vec![0; capacity.min(100)], true);
                 server.release(id);
             }
@@ -517,7 +517,7 @@ fn large_responses_take_turns() {
     let (mut sent, mut ready) = ([0; 3], ids.to_vec());
     for _ in 0..9 {
         for id in std::mem::take(&mut ready) {
-            while let Some(capacity @ 1..) = server.room(id) {
+            while let Some(capacity @ 1..) = server.send_capacity(id) {
                 server.send(id, &vec![0; capacity], false);
                 sent[id as usize / 2] += capacity;
             }
@@ -539,7 +539,7 @@ fn short_responses_do_not_wait_for_their_turn() {
     // The first stream sends a long response in short pieces.
     for (ids, waiting) in [(1..2, 60_000..80_000), (3..40, 120_000..140_000)] {
         for id in ids.step_by(2) {
-            while let Some(1..) = server.0.room_for(id, 1000) {
+            while let Some(1..) = server.0.send_capacity_for(id, 1000) {
                 server.0.send(id, &[0; 1000], false);
             }
             assert!(server.0.waits_for_turn(id));
@@ -561,7 +561,7 @@ fn sent_output_is_freed() {
     server.send_headers(1, WHOLE, &GET);
     for _ in 0..100 {
         // The client never reads the whole output.
-        while let Some(capacity @ 1..) = server.0.room(1) {
+        while let Some(capacity @ 1..) = server.0.send_capacity(1) {
             server.0.send(1, &vec![0; capacity], false);
         }
         server.0.sent(server.0.output().len() - 10_000);
@@ -627,8 +627,8 @@ fn stream_is_starved_after_the_client_closes() {
     let mut server = Server::new();
     server.feed(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 5]));
     server.send_headers(1, WHOLE, &GET);
-    server.0.hang_up();
-    assert_eq!(server.0.room(1), Some(5), "the client may still be reading");
+    server.0.handle_eof();
+    assert_eq!(server.0.send_capacity(1), Some(5), "the client may still be reading");
     server.0.send(1, b"12345", false);
     assert!(server.0.is_starved(1));
 }

@@ -395,7 +395,7 @@ fn form_feed_is_not_trimmed() {
 
 #[test]
 fn limits() {
-    let limits = Limits { head: 60, fields: 3 };
+    let limits = Limits { head: 60, headers: 3 };
     let mut head = Head::default();
     let mut parse = |input: &str| parse_request(input.as_bytes(), &mut head, &limits, false);
     let line = "GET / HTTP/1.1\r\n";

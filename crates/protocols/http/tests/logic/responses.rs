@@ -174,15 +174,15 @@ fn broken_chunks_are_refused() {
 #[test]
 fn data_can_bypass_the_parser() {
     let mut body = Body::new(Framing::Length(10));
-    assert_eq!(body.plain(), 10);
-    body.passed(4);
+    assert_eq!(body.spliceable_len(), 10);
+    body.skip_data(4);
     let piece = body.advance(b"0123456789").expect("data");
     assert_eq!((piece.consumed, piece.data, body.is_done()), (6, 0..6, true));
     let mut body = Body::new(Framing::Chunked);
-    assert_eq!(body.plain(), 0);
+    assert_eq!(body.spliceable_len(), 0);
     body.advance(b"a\r\n01").expect("data");
-    assert_eq!(body.plain(), 8);
-    body.passed(8);
+    assert_eq!(body.spliceable_len(), 8);
+    body.skip_data(8);
     assert_eq!(body.advance(b"\r\n").expect("the end").consumed, 2);
     assert!(!body.may_close());
 }

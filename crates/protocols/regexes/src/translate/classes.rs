@@ -1,10 +1,10 @@
 //! Character classes: brackets, POSIX names, Unicode properties and whitespace.
 
 use super::Translator;
-use crate::Unusable;
+use crate::PatternError;
 
 impl Translator<'_> {
-    pub(super) fn class(&mut self) -> Result<(), Unusable> {
+    pub(super) fn class(&mut self) -> Result<(), PatternError> {
         // BSD's syntax for the start and the end of a word.
         if let ['[', '[', ':', side @ ('<' | '>'), ':', ']', ']', rest @ ..] = self.rest {
             let word = if self.options.ucp { r"\w" } else { "[0-9A-Za-z_]" };
@@ -30,7 +30,7 @@ impl Translator<'_> {
         let mut first = true;
         loop {
             match self.rest {
-                [] => return Err(Unusable::Syntax("unclosed character class `[…`".to_owned())),
+                [] => return Err(PatternError::Syntax("unclosed character class `[…`".to_owned())),
                 [']', ..] if !first => {
                     self.pass(1);
                     return Ok(());
@@ -44,7 +44,7 @@ impl Translator<'_> {
                     match self.rest[2 + name..] {
                         [end, ']', ..] if end == *kind => match kind {
                             ':' => self.posix(name)?,
-                            _ => return Err(Unusable::Unsupported("a collating element")),
+                            _ => return Err(PatternError::Unsupported("a collating element")),
                         },
                         _ => {
                             self.literal('[');
@@ -72,7 +72,7 @@ impl Translator<'_> {
     }
 
     /// `[:alpha:]` or `[:^alpha:]`, whose name has `length` characters.
-    fn posix(&mut self, length: usize) -> Result<(), Unusable> {
+    fn posix(&mut self, length: usize) -> Result<(), PatternError> {
         let name: String = self.rest[2..2 + length].iter().collect();
         let plain = name.trim_start_matches('^');
         let known = [
@@ -80,7 +80,7 @@ impl Translator<'_> {
             "print", "punct", "space", "word", "xdigit",
         ];
         if !known.contains(&plain) {
-            return Err(Unusable::Syntax(format!("unknown class [:{name}:]")));
+            return Err(PatternError::Syntax(format!("unknown class [:{name}:]")));
         }
         let unicode = match plain {
             "alpha" => r"\p{L}",
@@ -102,8 +102,8 @@ impl Translator<'_> {
     }
 
     /// `\p{Lu}`, `\pL` or `\P{^L}`. Without `utf`, bytes are Latin-1 characters, as in PCRE2.
-    pub(super) fn property(&mut self, negated: bool, in_class: bool) -> Result<(), Unusable> {
-        let unknown = |name: &str| Unusable::Syntax(format!("unknown property \\p{{{name}}}"));
+    pub(super) fn property(&mut self, negated: bool, in_class: bool) -> Result<(), PatternError> {
+        let unknown = |name: &str| PatternError::Syntax(format!("unknown property \\p{{{name}}}"));
         let (name, rest): (String, _) = match self.rest {
             ['{', rest @ ..] => {
                 let end = rest.iter().position(|c| *c == '}').ok_or_else(|| unknown(""))?;
@@ -125,7 +125,7 @@ impl Translator<'_> {
         let has_case = |byte: &u8| byte.is_ascii_alphabetic() && !members.contains(&(byte ^ 0x20));
         let is_exact = self.options.caseless && members.iter().any(has_case);
         if is_exact && in_class {
-            return Err(Unusable::Unsupported("\\p{Lu} or \\p{Ll} in a case-insensitive class"));
+            return Err(PatternError::Unsupported("\\p{Lu} or \\p{Ll} in a case-insensitive class"));
         }
         self.out.push_str(if is_exact { "(?-i:" } else { "" });
         let text: String = members.iter().map(|byte| format!("\\x{byte:02X}")).collect();

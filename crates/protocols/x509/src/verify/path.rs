@@ -138,13 +138,13 @@ impl<'a> PathBuilder<'a> {
 
     /// The certificates with the name of the top one's issuer that are not on the path, trusted ones first.
     fn issuers(&self) -> Vec<Link<'a>> {
-        let name = self.top().issuer.plain();
+        let name = self.top().issuer.canonical();
         let trusted = self.policy.store.named(&name).map(|(certificate, entry)| Link {
             certificate,
             is_trusted: true,
             is_anchor: entry.is_anchor,
         });
-        let sent = self.sent.iter().filter(|it| it.subject.plain() == name);
+        let sent = self.sent.iter().filter(|it| it.subject.canonical() == name);
         let is_new = |issuer: &Link<'_>| {
             let content = issuer.certificate.signed.content;
             self.path.iter().all(|link| link.certificate.signed.content != content)
@@ -231,7 +231,7 @@ impl<'a> PathBuilder<'a> {
     fn is_valid_ca(&self, depth: usize) -> bool {
         let certificate = &self.path[depth].certificate;
         certificate.may_sign()
-            && (depth + 1 == self.path.len() || certificate.authority().is_some())
+            && (depth + 1 == self.path.len() || certificate.ca_path_length().is_some())
     }
 
     /// Checks the extensions and dates of one certificate, in OpenSSL's order.
@@ -246,7 +246,7 @@ impl<'a> PathBuilder<'a> {
         let below = self.path[..depth].iter().skip(1);
         let intermediates = below.filter(|link| !link.certificate.is_self_issued()).count();
         let is_too_long =
-            intermediates > 0 && certificate.authority().is_some_and(|limit| limit < intermediates);
+            intermediates > 0 && certificate.ca_path_length().is_some_and(|limit| limit < intermediates);
         [
             (!certificate.extensions.critical().all(is_supported))
                 .then_some(code::UNHANDLED_CRITICAL_EXTENSION),
@@ -270,7 +270,7 @@ impl<'a> Link<'a> {
     /// Whether the search may use it as an issuer. Only a trusted CA may lack `CA:TRUE`.
     fn is_ca(&self) -> bool {
         let it = &self.certificate;
-        it.may_sign() && (self.is_trusted || it.version >= 3 && it.authority().is_some())
+        it.may_sign() && (self.is_trusted || it.version >= 3 && it.ca_path_length().is_some())
     }
 }
 

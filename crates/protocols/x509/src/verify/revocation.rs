@@ -27,7 +27,7 @@ impl CrlStore {
             return Err("crl-file: contains no revocation list".to_owned());
         }
         let trusted = trusted.iter().filter_map(|it| Certificate::parse(it));
-        let trusted: Vec<_> = trusted.map(|it| (it.subject.plain(), it)).collect();
+        let trusted: Vec<_> = trusted.map(|it| (it.subject.canonical(), it)).collect();
         let crls = read(crl_file).chain(read(ca_file)).map(|der| {
             // The library's error quotes the line, which may be a whole private key.
             let der = der.map_err(|_| "crl-file: a PEM block is damaged or incomplete")?;
@@ -43,7 +43,7 @@ impl CrlStore {
         above: &[&Certificate<'_>],
         now: i64,
     ) -> Vec<u32> {
-        let name = certificate.issuer.plain();
+        let name = certificate.issuer.canonical();
         // A CA that has certified its own new key is in the chain twice, and may sign CRLs with either key.
         let count = above.iter().take_while(|it| it.subject.matches(&certificate.issuer)).count();
         let issuers = &above[..count];
@@ -129,7 +129,7 @@ impl Crl {
     /// `trusted` has the certificates of `ca-file` with their canonical names.
     fn new(der: &[u8], trusted: &[(Vec<u8>, Certificate<'_>)]) -> Option<Self> {
         let list = RevocationList::parse(der)?;
-        let issuer = list.name.plain();
+        let issuer = list.name.canonical();
         Some(Self {
             signer: match trusted.iter().find(|(name, ca)| *name == issuer && has_signed(ca, der)) {
                 Some((_, ca)) => Signer::Trusted(ca.key_bits.to_vec()),

@@ -84,7 +84,7 @@ impl TrustStore {
     /// unsupported algorithm.
     pub(super) fn lacks_root(&self, chain: &[&Certificate<'_>]) -> bool {
         let [_, .., last] = chain else { return false };
-        let issuers = self.by_subject.get(&last.issuer.plain());
+        let issuers = self.by_subject.get(&last.issuer.canonical());
         let mut explicit = self.explicitly_trusted.iter().filter_map(|der| Certificate::parse(der));
         !issuers.into_iter().flatten().any(|entry| entry.may_sign)
             && !explicit.any(|ca| chain.iter().any(|it| it.signed.content == ca.signed.content))
@@ -119,12 +119,12 @@ fn index(
     let mut groups = HashMap::<_, Vec<_>>::new();
     for (index, der) in trusted.iter().chain(rejected).enumerate() {
         if let Some(certificate) = Certificate::parse(der) {
-            groups.entry(certificate.subject.plain()).or_default().push((index, certificate));
+            groups.entry(certificate.subject.canonical()).or_default().push((index, certificate));
         }
     }
     let entry = |(index, certificate): &(usize, Certificate<'_>)| {
         let signed = &certificate.signed;
-        let others = groups.get(&certificate.issuer.plain()).into_iter().flatten();
+        let others = groups.get(&certificate.issuer.canonical()).into_iter().flatten();
         let mut others = others.filter(|(other, _)| other != index).map(|(_, it)| it).peekable();
         let may_sign = certificate.may_sign();
         // A self-issued certificate may be signed by another key of the same CA.

@@ -19,18 +19,18 @@ fn chain(name: &str, hook: Option<(u32, i32)>, drops: bool, rules: &[&[Expressio
 }
 
 /// Evaluates an advert that arrives on eth0 from an unknown source.
-fn evaluate(chains: Vec<Chain>) -> Fate {
+fn evaluate(chains: Vec<Chain>) -> Disposition {
     evaluate_with(chains, true)
 }
 
-fn evaluate_with(chains: Vec<Chain>, is_new: bool) -> Fate {
+fn evaluate_with(chains: Vec<Chain>, is_new: bool) -> Disposition {
     let mut header =
         [0x45, 0xc0, 0, 40, 0, 0, 0, 0, 255, 112, 0, 0, 0, 0, 0, 0, 224, 0, 0, 18].map(Some);
     header[12..16].fill(None);
     let packet = Packet {
         family: Family::V4,
         interface: ("eth0", 2),
-        leaves: false,
+        is_outgoing: false,
         protocol: 112,
         is_new,
         network: &header,
@@ -41,7 +41,7 @@ fn evaluate_with(chains: Vec<Chain>, is_new: bool) -> Fate {
     ruleset
         .sets
         .insert((INET, "filter".into(), "protocols".into()), vec![element(6), element(112)]);
-    ruleset.fate(&packet)
+    ruleset.evaluate(&packet)
 }
 
 const INPUT: Option<(u32, i32)> = Some((1, 0));
@@ -56,9 +56,9 @@ fn and(mut expressions: Vec<Expression>, verdict: Verdict) -> Vec<Expression> {
     expressions
 }
 
-fn dropped(chain: &str, rule: Option<u64>) -> Fate {
+fn dropped(chain: &str, rule: Option<u64>) -> Disposition {
     let (table, chain) = ("filter".into(), chain.into());
-    Fate::Dropped(RuleLocation { family: "inet", table, chain, rule })
+    Disposition::Dropped(RuleLocation { family: "inet", table, chain, rule })
 }
 
 #[test]
@@ -66,8 +66,8 @@ fn policy_drops_packet_that_no_rule_accepts() {
     let tcp = and(protocol(6).to_vec(), Verdict::Accept);
     let vrrp = and(protocol(112).to_vec(), Verdict::Accept);
     assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&tcp])]), dropped("input", None));
-    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&tcp, &vrrp])]), Fate::Passes);
-    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&tcp])]), Fate::Passes);
+    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&tcp, &vrrp])]), Disposition::Passes);
+    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&tcp])]), Disposition::Passes);
 }
 
 #[test]
@@ -82,12 +82,12 @@ fn advert_does_not_match_established_state() {
     let input = chain("input", INPUT, true, &[&rule]);
     assert_eq!(evaluate(vec![input.clone()]), dropped("input", None));
     // The result is unknown if the packet may be a reply, or if tracking is off.
-    assert_eq!(evaluate_with(vec![input.clone()], false), Fate::Unknown);
+    assert_eq!(evaluate_with(vec![input.clone()], false), Disposition::Unknown);
     let mut untracked = protocol(17).to_vec();
     untracked.push(Expression::Untracks);
     let raw = |rule: &[Expression]| chain("raw", Some((0, -300)), false, &[rule]);
     assert_eq!(evaluate(vec![raw(&untracked), input.clone()]), dropped("input", None));
-    assert_eq!(evaluate(vec![raw(&untracked[2..]), input]), Fate::Unknown);
+    assert_eq!(evaluate(vec![raw(&untracked[2..]), input]), Disposition::Unknown);
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn rule_on_unknown_source_gives_unknown_result() {
     };
     let run = |drops, rule: &[Expression]| evaluate(vec![chain("input", INPUT, drops, &[rule])]);
     let peer = [198, 51, 100, 2];
-    assert_eq!(run(true, &from(0, &peer, Verdict::Accept)), Fate::Unknown);
-    assert_eq!(run(false, &from(1, &peer, Verdict::Drop)), Fate::Unknown);
+    assert_eq!(run(true, &from(0, &peer, Verdict::Accept)), Disposition::Unknown);
+    assert_eq!(run(false, &from(1, &peer, Verdict::Drop)), Disposition::Unknown);
     // The destination is known, and the rule is for another multicast group.
     let elsewhere = [&peer[..], &[224, 0, 0, 5]].concat();
     assert_eq!(run(true, &from(0, &elsewhere, Verdict::Accept)), dropped("input", None));
@@ -127,7 +127,7 @@ fn jumps_and_returns_are_followed() {
     let back = [Expression::Verdict(Verdict::Return)];
     let with = |more: Chain| evaluate(vec![chain("input", INPUT, false, &[&jump]), more]);
     assert_eq!(with(chain("more", None, false, &[&drop])), dropped("more", Some(1)));
-    assert_eq!(with(chain("more", None, false, &[&back, &drop])), Fate::Passes);
+    assert_eq!(with(chain("more", None, false, &[&back, &drop])), Disposition::Passes);
 }
 
 #[test]
@@ -141,18 +141,18 @@ fn set_lookups_are_evaluated() {
     };
     let rule = |set, inverted| and(vec![meta.clone(), lookup(set, inverted)], Verdict::Accept);
     let run = |set, inverted| evaluate(vec![chain("input", INPUT, true, &[&rule(set, inverted)])]);
-    assert_eq!(run("protocols", false), Fate::Passes);
+    assert_eq!(run("protocols", false), Disposition::Passes);
     assert_eq!(run("protocols", true), dropped("input", None));
-    assert_eq!(run("unread", false), Fate::Unknown);
+    assert_eq!(run("unread", false), Disposition::Unknown);
     let map = Expression::Lookup { from: 0, set: "unread".into(), inverted: false, maps: true };
     let rule = [meta.clone(), map];
-    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&rule])]), Fate::Unknown);
+    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&rule])]), Disposition::Unknown);
 }
 
 #[test]
 fn unknown_expression_gives_unknown_result() {
     let rule = and(vec![Expression::Unknown], Verdict::Drop);
-    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&rule])]), Fate::Unknown);
+    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&rule])]), Disposition::Unknown);
 }
 
 #[test]

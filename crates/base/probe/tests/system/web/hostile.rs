@@ -138,7 +138,7 @@ fn unusable_regex_is_a_local_failure() {
         linger(stream);
     });
     let failure = get(to, "/").regex("(?R)").run().expect_err("the regex is not supported");
-    assert!(failure.cause.is_ours());
+    assert!(failure.cause.is_local());
     assert_eq!(failure.cause.to_string(), "cannot evaluate the regex: recursion is not supported");
     server.join().expect("join server");
 }

@@ -317,7 +317,7 @@ fn unusable_files_are_a_local_failure() {
     ] {
         let failure = get.run().expect_err("the settings are unusable");
         assert_eq!(failure.cause.to_string(), expected);
-        assert!(failure.cause.is_ours(), "{failure}");
+        assert!(failure.cause.is_local(), "{failure}");
     }
 }
 
@@ -341,7 +341,7 @@ fn unsupported_version_or_cipher_is_a_local_failure() {
         let failure =
             get(server.address, "/").tls().run().expect_err("the server cannot be checked");
         let text = failure.cause.to_string();
-        assert_eq!(failure.cause.is_lasting(), expected.is_some(), "{options}: {text}");
+        assert_eq!(failure.cause.is_permanent(), expected.is_some(), "{options}: {text}");
         if let Some(version) = expected {
             let start =
                 format!("TLS: the server selected {version} with TLS_ECDHE_ECDSA_WITH_AES_");
@@ -361,7 +361,7 @@ fn outdated_server_is_detected_after_unrecognized_name_warning() {
     let server = OpenSsl::start(&certificates, &options);
     let page = get(server.address, "/").tls().sni(Some("www.example.com"));
     let failure = page.run().expect_err("the server cannot be checked");
-    assert!(failure.cause.is_lasting(), "{failure}");
+    assert!(failure.cause.is_permanent(), "{failure}");
 }
 
 #[test]
@@ -372,7 +372,7 @@ fn a_server_may_have_a_key_of_the_type_rsa_pss() {
     get(server.address, "/").tls().run().expect("the probe succeeds");
     let older = OpenSsl::start(&certificates, "-www -tls1_2");
     let failure = get(older.address, "/").tls().run().expect_err("the server cannot be checked");
-    assert!(failure.cause.is_lasting(), "{}", failure.cause);
+    assert!(failure.cause.is_permanent(), "{}", failure.cause);
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn invalid_certificate_fails_even_if_server_prefers_cbc() {
     let page = get(server.address, "/").tls().virtualhost("another.example");
     let failure =
         page.verified_by(certificates.file("ca.pem")).run().expect_err("the name does not match");
-    assert!(!failure.cause.is_ours(), "{failure}");
+    assert!(!failure.cause.is_local(), "{failure}");
     assert!(failure.cause.to_string().starts_with("TLS: invalid peer certificate"), "{failure}");
 }
 
@@ -396,7 +396,7 @@ fn failure_after_refused_renegotiation_is_local() {
     page().run().expect("the server responds after our close_notify");
     // With a certificate the response might have been different.
     let failure = page().status(204, 204).run().expect_err("the server cannot be checked");
-    assert!(failure.cause.is_lasting(), "{failure}");
+    assert!(failure.cause.is_permanent(), "{failure}");
     assert!(failure.cause.to_string().contains("a second handshake"), "{failure}");
     assert!(get(server.address, "/").tls().run().is_ok());
 }
@@ -418,7 +418,7 @@ fn status_after_renegotiation_counts_if_independent_of_client_certificate() {
         let (to, mut input) = (server.address, server.child.stdin.take().expect("stdin"));
         let probe = thread::spawn(move || {
             let result = get(to, "/").tls().within(10_000).run();
-            result.map(drop).map_err(|failure| failure.cause.is_lasting())
+            result.map(drop).map_err(|failure| failure.cause.is_permanent())
         });
         let mut lines = server.output.by_ref().lines().map_while(Result::ok);
         assert!(lines.any(|line| line.starts_with("GET /")));
@@ -553,5 +553,5 @@ fn files_with_bom_and_crlf_are_accepted() {
         key: with_bom_and_crlf("client.key"),
         ..Settings::default()
     };
-    assert_eq!(settings.objection().map(|it| it.to_string()), None);
+    assert_eq!(settings.load_error().map(|it| it.to_string()), None);
 }

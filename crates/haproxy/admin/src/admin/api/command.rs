@@ -9,7 +9,7 @@ use haproxy_cfg::Version;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use proxy_core::state::Generation;
-use proxy_select::health::Order;
+use proxy_select::health::AdminCommand;
 
 use super::connection::{Session, Severity};
 use super::{
@@ -138,11 +138,11 @@ static COMMANDS: &[CommandSpec] = &[
     command("del backend", Admin, backend::delete, "<backend>", "remove an unpublished backend without servers"),
     command("del map", Operator, pattern::delete_map, "<map> [<key>|#<ref>]", "remove a key from a map").since(AdminLevel, Admin),
     command("del server", Admin, dynamic::delete, "<bk>/<srv>", "remove a server from its backend"),
-    command("disable agent", Admin, |call| server::apply_command(call, Order::Agent(false)), "", "disable a server's agent checks"),
+    command("disable agent", Admin, |call| server::apply_command(call, AdminCommand::Agent(false)), "", "disable a server's agent checks"),
     command("disable dynamic-cookie backend", Admin, cookie::disable, "<bk>", "stop generating cookies from server addresses"),
     command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "stop accepting clients until 'enable frontend'"),
-    command("disable health", Admin, |call| server::apply_command(call, Order::Check(false)), "", "disable a server's health checks"),
-    command("disable server", Admin, |call| server::apply_command(call, Order::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
+    command("disable health", Admin, |call| server::apply_command(call, AdminCommand::Check(false)), "", "disable a server's health checks"),
+    command("disable server", Admin, |call| server::apply_command(call, AdminCommand::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
     command("dump ssl cert", Admin, pem_show::dump, "<certfile>", "print the key and certificates of a file as PEM"),
     command("dump stats-file", User, show::stats_file, "", "dump the counters of objects with a guid, for stats-file"),
     command("echo", User, |call| Ok(call.words.join(" ") + "\n"), "<text>", "print this text"),
@@ -150,7 +150,7 @@ static COMMANDS: &[CommandSpec] = &[
     command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "generate cookies from server addresses"),
     command("enable frontend", Admin, |call| limit::pause(call, false), "<frontend>", "resume accepting clients"),
     command("enable health", Admin, server::enable_health, "", "enable a server's health checks"),
-    command("enable server", Admin, |call| server::apply_command(call, Order::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
+    command("enable server", Admin, |call| server::apply_command(call, AdminCommand::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
     command("get acl", User, pattern::get_acl, "<acl> <value>", "match a value against a list").since(AdminLevel, Admin),
     command("get map", User, pattern::get_map, "<acl> <value>", "look up a value in a map").since(AdminLevel, Admin),
     command("get var", Operator, variable::get, "<name>", "show the value of a proc. variable"),

@@ -119,7 +119,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
         let found = all.iter().find(|(der, path)| *path == Path::new(wanted) || key(der) == wanted);
         let (der, _) = found.ok_or("Certificate ID does not match any certificate.\n")?;
         return Ok(match form {
-            "base64" => String::from_utf8_lossy(&sample::in_base64(der)).into_owned() + "\n",
+            "base64" => String::from_utf8_lossy(&sample::encode_base64(der)).into_owned() + "\n",
             _ => text(der),
         });
     }

@@ -159,7 +159,7 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
                 out,
                 "{} ({file}) {}{}. curr_ver={current} next_ver={next} entry_cnt={count}",
                 list.id().unwrap_or_default(),
-                list.about,
+                list.description,
                 source_location(config, at),
             );
         }
@@ -293,7 +293,7 @@ fn replace(list: &Reference, entries: Vec<Arc<Entry>>) -> Result<(), String> {
     let _memory = memory::reserve(entries.len() as u64 * INDEX_BYTES)?;
     list.replace(entries)?;
     if freed >= LARGE {
-        sys::memory::give_back();
+        sys::memory::release_unused();
     }
     Ok(())
 }
@@ -350,7 +350,7 @@ fn get(call: &Call<'_>, map: bool) -> CommandResult {
     let named = find_any(call, map)?.require_active(map)?;
     let text = named.words.first().map_or("", String::as_str);
     let mut out = String::new();
-    for (method, ignores_case, entry) in named.list.look(text) {
+    for (method, ignores_case, entry) in named.list.lookup(text) {
         let case = if ignores_case { "insensitive" } else { "sensitive" };
         // HAProxy looks these up in a tree, and compares the others one by one.
         let is_tree = matches!(method, Method::Str | Method::Beg | Method::Ip) && !ignores_case;

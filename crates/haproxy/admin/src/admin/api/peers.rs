@@ -53,13 +53,13 @@ fn member(member: &Member, state: &State, out: &mut String) {
     let activity = if state.active { "active" } else { "inactive" };
     let address = member.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
     let status = match state.status {
-        Some(Status::Welcome) if state.active || member.local => "ESTA",
+        Some(Status::Accepted) if state.active || member.local => "ESTA",
         None if state.connection_attempts == 0 => "NONE",
-        None | Some(Status::Welcome) => "CONN",
-        Some(Status::Later) => "RETR",
+        None | Some(Status::Accepted) => "CONN",
+        Some(Status::TryAgain) => "RETR",
         Some(Status::Protocol) => "PROT",
         Some(Status::Version) => "VERS",
-        Some(Status::NotMe) => "NAME",
+        Some(Status::WrongName) => "NAME",
         Some(Status::Unknown) => "UNKN",
     };
     let ago = |at: Option<Instant>| {
@@ -84,7 +84,7 @@ fn member(member: &Member, state: &State, out: &mut String) {
 }
 
 fn table(number: usize, Shared { name, table, .. }: &Shared, position: Position, out: &mut String) {
-    let (theirs, last, bits) = position.theirs;
+    let (theirs, last, bits) = position.remote;
     let changes = table.last_change();
     let _ = writeln!(
         out,

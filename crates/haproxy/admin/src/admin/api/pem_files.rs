@@ -105,7 +105,7 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     } else if kind == Kind::Certificate {
         let extras = &call.generation.config.global.tls.extras;
         extras
-            .skipped(pem)
+            .skipped_issuers(pem)
             .into_iter()
             .for_each(|it| call.generation.process.extension::<Stapling>().add_issuer(it));
         extras.complete(pem.to_vec())

@@ -7,7 +7,7 @@ use control::overrides::{Effect, Override};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_core::state::{Generation, ProxyState, ServerState, Servers, events, health};
 use proxy_io::lock::lock;
-use proxy_select::health::{Event, Hold, Order as HealthCommand, parse_weight};
+use proxy_select::health::{Event, OverrideState, AdminCommand as HealthCommand, parse_weight};
 
 use super::command::{Call, CommandResult};
 use super::limit::backend_index;
@@ -57,9 +57,9 @@ impl ServerArgument {
         if enters_maintenance {
             self.server.idle.clear();
         }
-        let hold = lock(&self.server.health).hold();
+        let hold = lock(&self.server.health).override_state();
         let is_hidden = command == HealthCommand::Ready
-            || command == HealthCommand::Drain && hold == Some(Hold::Maintain);
+            || command == HealthCommand::Drain && hold == Some(OverrideState::Maintain);
         Ok(self.override_notice(self.overrides(call).state.filter(|_| is_hidden)))
     }
 
@@ -93,7 +93,7 @@ impl ServerArgument {
         let configured_weight = self.server.config.weight;
         let mut usable_changed = false;
         let done = self.in_pool(|pool, index| {
-            let possible = pool.takes_weight(weight, configured_weight);
+            let possible = pool.accepts_weight(weight, configured_weight);
             if possible {
                 let before = pool.usable();
                 pool.set_weight(index, weight);

@@ -88,7 +88,7 @@ pub(super) fn stats_file(call: &mut Call<'_>) -> CommandResult {
 
 /// `show version`
 pub(super) fn version(call: &mut Call<'_>) -> CommandResult {
-    Ok(call.generation.config.global.version.with_own() + "\n")
+    Ok(call.generation.config.global.version.with_standfast_version() + "\n")
 }
 
 /// `show backend`

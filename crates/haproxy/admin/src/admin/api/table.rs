@@ -7,7 +7,7 @@ use haproxy_cfg::Change;
 use haproxy_cfg::model::bind::Level;
 use proxy_select::Time;
 use proxy_select::hash::digest;
-use proxy_select::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
+use proxy_select::stick::{Data, Key, KeyType, Removed, Row, RowValue, Table};
 use sorting::Arrange as _;
 
 use super::command::{Call, CommandResult, DENIED};
@@ -224,7 +224,7 @@ fn line(out: &mut String, row: &Row, has_shard: bool) {
     if has_shard {
         out.push_str(" shard=0");
     }
-    for Shown { data, index, period, value, name } in &row.values {
+    for RowValue { data, index, period, value, name } in &row.values {
         // Array elements are named like standalone counters: `gpc2`, `gpc2_rate(10000)`.
         let _ = match data {
             Data::GpcRate => write!(out, " gpc{index}_rate"),

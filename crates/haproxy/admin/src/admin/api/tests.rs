@@ -97,11 +97,11 @@ fn concurrent_commands_keep_pool_and_health_consistent() {
     let back = &proxy.generation.proxies[0];
     let server = &back.servers[0];
     let barrier = std::sync::Barrier::new(2);
-    let command = |command: proxy_select::health::Order| {
-        let event = proxy_select::health::Event::Order(command);
+    let command = |command: proxy_select::health::AdminCommand| {
+        let event = proxy_select::health::Event::Command(command);
         health::report_event(&proxy.generation, back, server, event, None);
     };
-    use proxy_select::health::Order::{Drain, Maintain, Ready};
+    use proxy_select::health::AdminCommand::{Drain, Maintain, Ready};
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..5000 {

@@ -50,7 +50,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
         let _ = writeln!(text, "{mark}{index} ({})", file.path);
         let keys = file.keys.iter().enumerate().filter(|_| !wanted.is_empty());
         for (number, key) in keys {
-            let key = sample::in_base64(key);
+            let key = sample::encode_base64(key);
             let _ = writeln!(text, "{index}.{number} {}", String::from_utf8_lossy(&key));
         }
     }

@@ -114,7 +114,7 @@ fn reused(process: &Process) -> u32 {
 pub(super) static INFO_FIELDS: &[InfoField] = &[
     field(0, "Name", "POS", "str", ("", false), |_| text("HAProxy"),
         "Product name, as HAProxy tools expect it"),
-    field(1, "Version", "POS", "str", ("", false), |it| text(&it.global.version.with_own()),
+    field(1, "Version", "POS", "str", ("", false), |it| text(&it.global.version.with_standfast_version()),
         "Emulated HAProxy version, followed by the Standfast version"),
     field(2, "Release_date", "POS", "str", ("", false), |_| text(RELEASED),
         "Release date of this version"),
@@ -229,7 +229,7 @@ pub(super) static INFO_FIELDS: &[InfoField] = &[
     field(64, "DebugCommandsIssued", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
     field(65, "CumRecvLogs", "MCP", "u32", ("recv_logs_total", true), |i| number(i.process.logger.received()),
         "Log lines received by log-forward sections"),
-    field(66, "Build info", "POS", "str", ("build_info", false), |it| text(&it.global.version.with_own()),
+    field(66, "Build info", "POS", "str", ("build_info", false), |it| text(&it.global.version.with_standfast_version()),
         "The version"),
     field(67, "Memmax_bytes", "CLP", "u32", ("max_memory_bytes", false), |i| count(i.process.memory_limit_mb.load(Relaxed) << 20),
         "Memory limit (-m), in bytes"),

@@ -170,7 +170,7 @@ fn process(out: &mut String, generation: &Generation, settings: &Stats) {
         let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Html(value));
     };
     if !settings.hide_version {
-        let version = generation.config.global.version.with_own();
+        let version = generation.config.global.version.with_standfast_version();
         field("Program", &format!("HAProxy version {version}, released {RELEASED}"));
     }
     field("Node", &node(&generation.config.global));

@@ -140,7 +140,7 @@ impl HealthView {
             let running = record.checking.load(Relaxed);
             CheckView::of(lock(&record.check).as_ref(), running, health.check())
         });
-        let agent = health.is_asked().then(|| {
+        let agent = health.is_agent_enabled().then(|| {
             let running = record.querying_agent.load(Relaxed);
             CheckView::of(lock(&record.agent).as_ref(), running, health.agent())
         });

@@ -143,7 +143,7 @@ fn replaced(
     with: &[u8],
     parts: bool,
 ) -> Result<Option<(Vec<u8>, usize)>, TooManySteps> {
-    let header = head.fields().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
+    let header = head.headers().nth(index).filter(|(found, _)| found.eq_ignore_ascii_case(name));
     let Some((_, value)) = header else { return Ok(None) };
     let new = if parts {
         // As in HAProxy, a replaced element loses its surrounding whitespace.

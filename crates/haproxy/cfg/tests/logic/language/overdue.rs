@@ -32,7 +32,7 @@ fn no_certificate_is_overdue_before_its_usual_renewal() {
         let files = Memory::new().with("/cfg", text).with("/a", pem);
         let config = load(&["/cfg".into()], &Options::default(), &files).config.unwrap();
         let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
-        let time = tls.certificates[0].overdue(&config).unwrap();
+        let time = tls.certificates[0].overdue_period(&config).unwrap();
         (time.end - time.start) / 3600
     };
     assert_eq!([SIX_DAYS, NINETY_DAYS].map(|pem| hours(pem, "")), [36, 14 * 24]);

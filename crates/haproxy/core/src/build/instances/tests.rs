@@ -45,7 +45,7 @@ fn choices(generation: &Generation) -> Vec<(Name, u32)> {
         let hash = Some(proxy_select::hash::avalanche(number));
         let criteria = SelectionCriteria { hash, ..SelectionCriteria::default() };
         let Assignment::Server(index) = pool.assign(&criteria, time()) else { panic!("no server") };
-        let config = &pool.who(index).unwrap().config;
+        let config = &pool.handle(index).unwrap().config;
         (Arc::clone(&config.name), config.id)
     };
     (0..500).map(choose).collect()

@@ -1,7 +1,7 @@
 //! One test for each row of the table in `reload`, without sockets.
 
 use haproxy_cfg::{Memory, Options};
-use proxy_select::health::{Order, Outcome, Report};
+use proxy_select::health::{AdminCommand, Outcome, Report};
 use proxy_select::select::{Assignment, SelectionCriteria};
 use proxy_select::stick::Key;
 
@@ -164,7 +164,7 @@ fn an_srv_record_keeps_its_port_and_weight() {
 fn commands_and_agent_verdicts_are_reset() {
     let text = " server s 192.0.2.1:80 weight 10 maxconn 9 agent-check agent-port 81";
     let report = Report::parse(b"down drain 50% maxconn:2\n", 10).unwrap();
-    for event in [Event::Order(Order::Maintain), Event::Order(Order::Down), Event::Agent(report)] {
+    for event in [Event::Command(AdminCommand::Maintain), Event::Command(AdminCommand::Down), Event::Agent(report)] {
         let old = start(text);
         apply_event(&old, event);
         assert_eq!(summary(&reload(&old, text)), ("no check".to_owned(), 10, 9));
@@ -220,7 +220,7 @@ fn slots_and_queues_stay_with_the_old_generation() {
     let new = Arc::new(reload(&old, text));
     old.process.activate(&new);
     assert_eq!(assign(&new), Assignment::Server(0));
-    apply_event(&new, Event::Order(Order::Maintain));
-    apply_event(&old, Event::Order(Order::Maintain));
-    assert_eq!(lock(&first(&old).0.pool).give_back(0, time()), Some((ticket, 0)));
+    apply_event(&new, Event::Command(AdminCommand::Maintain));
+    apply_event(&old, Event::Command(AdminCommand::Maintain));
+    assert_eq!(lock(&first(&old).0.pool).release(0, time()), Some((ticket, 0)));
 }

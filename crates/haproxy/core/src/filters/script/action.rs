@@ -129,7 +129,7 @@ async fn run_to_verdict(
         let Some(scripts) = txn.generation.config.global.scripts.as_ref() else {
             return Verdict::Continue;
         };
-        let Some(run) = scripts.begin(Kind::Action, name, current_number()) else {
+        let Some(run) = scripts.start(Kind::Action, name, current_number()) else {
             report_failure(txn, name, "it cannot be started");
             return Verdict::Continue;
         };
@@ -197,16 +197,16 @@ pub(crate) fn run_without_waiting(
     let Action::Script { name, arguments, proxy } = action else { return Verdict::Continue };
     let generation = std::sync::Arc::clone(&txn.generation);
     let Some(scripts) = &generation.config.global.scripts else { return Verdict::Continue };
-    let Some(mut run) = scripts.begin(Kind::Action, name, current_number()) else {
+    let Some(mut run) = scripts.start(Kind::Action, name, current_number()) else {
         return Verdict::Continue;
     };
-    run.hurry();
+    run.disable_yield();
     let args = initial_args(arguments, txn);
     let mut priv_value = take_priv(&txn.plain_inputs());
     let mut context = ScriptContext::new(&generation, Subject::Rule(txn, received));
     context.of_response = true;
     context.proxy = proxy.as_deref();
-    let step = run.go(&mut context, &mut priv_value, args);
+    let step = run.step(&mut context, &mut priv_value, args);
     store_priv(&txn.plain_inputs(), priv_value);
     let outcome = Outcome::of(step, txn, name).break_value().unwrap_or_else(|| {
         report_failure(txn, name, "yield not allowed");
@@ -281,7 +281,7 @@ async fn drive_action(
         context.of_response = name.starts_with("tcp-res") || name.starts_with("http-res");
         context.proxy = proxy;
         context.changes = std::mem::take(changes);
-        let step = run.go(&mut context, &mut priv_value, resume_args);
+        let step = run.step(&mut context, &mut priv_value, resume_args);
         *wake_time = context.wake_time.or(*wake_time);
         *changes = context.changes;
         store_priv(&txn.plain_inputs(), priv_value);

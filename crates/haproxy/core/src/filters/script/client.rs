@@ -172,7 +172,7 @@ async fn exchange(method: &Datum, params: &Datum) -> Result<(Head, Vec<u8>), Fai
     if side.backlog().is_some()
         && let Some(options) = side.transport.options()
     {
-        sys::closing::in_order(&*options);
+        sys::closing::set_graceful(&*options);
     }
     Ok(response)
 }

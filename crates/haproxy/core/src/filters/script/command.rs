@@ -32,7 +32,7 @@ pub fn help(generation: &Generation) -> Vec<(String, String)> {
 /// Runs a command, and returns its output. The script gets no further input from the client.
 pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> String {
     let scripts = generation.config.global.scripts.as_ref();
-    let Some(mut run) = scripts.and_then(|all| all.begin(Kind::Command, name, current_number()))
+    let Some(mut run) = scripts.and_then(|all| all.start(Kind::Command, name, current_number()))
     else {
         return String::new();
     };
@@ -41,7 +41,7 @@ pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> 
     let variables = RefCell::default();
     while out.len() < MAX_READ {
         let step = generation.without_connection(&variables, |inputs| {
-            run.go(
+            run.step(
                 &mut ScriptContext::new(generation, Subject::Expression(inputs)),
                 &mut priv_value,
                 resume_args,

@@ -105,7 +105,7 @@ impl Source<'_> {
         let mut compiler = Compiler::new(&files, config.users.clone())
             .with_lists(config.lists.to_vec())
             .with_keys(config.public_keys.clone());
-        compiler.begin(self.proxy);
+        compiler.start_proxy(self.proxy);
         compiler.expression(&text).map_err(|error| error.message)
     }
 }

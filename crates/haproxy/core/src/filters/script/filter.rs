@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use http::h1::{Body, Framing, write_chunk_size};
-use lua::{Datum, Kept, Run, Step};
+use lua::{Datum, StoredValue, Run, Step};
 use proxy_io::clock::{self, Millis};
 use proxy_io::thread::current_number;
 use sample::termination::{Cause, Phase};
@@ -53,7 +53,7 @@ struct Filter {
     name: Arc<str>,
     run: Run,
     /// The value of `set_priv`. As in HAProxy, it is separate from that of actions and fetches.
-    priv_value: Option<Kept>,
+    priv_value: Option<StoredValue>,
     /// Whether it wants the data of the request and of the response.
     wants_data: [bool; 2],
     finished: bool,
@@ -96,8 +96,8 @@ impl Filter {
         }
         let generation = Arc::clone(&txn.generation);
         let mut context = ScriptContext::new(&generation, Subject::Rule(txn, Received::default()));
-        self.run.renew();
-        let step = self.run.go(&mut context, &mut self.priv_value, args);
+        self.run.reset_time_limit();
+        let step = self.run.step(&mut context, &mut self.priv_value, args);
         result.wake_time = context.wake_time;
         let reason = match step {
             Step::Wait(operation, values) if operation == "event" => {

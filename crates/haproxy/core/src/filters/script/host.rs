@@ -244,7 +244,7 @@ impl ScriptContext<'_> {
         let (logger, global) = (self.generation.logger(), &self.generation.config.global);
         let targets = own.map_or(&global.logs, |proxy| &proxy.config.logs.targets);
         if global.lua_stderr.unwrap_or(global.lua_skips_loggers || targets.is_empty()) {
-            lua::say(level, &text);
+            lua::log_message(level, &text);
         }
         match own {
             _ if global.lua_skips_loggers => {}
@@ -409,7 +409,7 @@ fn start_line(head: &Head) -> Datum {
 
 /// All headers by name, with their values indexed from 0.
 pub(super) fn headers(head: &Head) -> Datum {
-    Datum::Headers(Box::new(Headers::new(head.fields())))
+    Datum::Headers(Box::new(Headers::new(head.headers())))
 }
 
 /// Applies a script's change to the transaction.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use http::h1::{self, Body, Framing, write_chunk_size};
 use http::{Head, Version};
-use lua::{Datum, Driven, Kept, Kind, Run, Step};
+use lua::{Datum, Driven, StoredValue, Kind, Run, Step};
 use proxy_io::buffer::Text;
 use proxy_io::clock;
 use proxy_io::socket::Socket;
@@ -93,13 +93,13 @@ pub(crate) fn start(txn: &mut Transaction) -> Option<Box<ServerConnection>> {
         &txn.extensions.get::<Service>().filter(|service| service.running.is_none())?.name,
     );
     let scripts = txn.generation.config.global.scripts.clone()?;
-    let run = scripts.begin(Kind::Service, &name, current_number())?;
-    let http = scripts.find(Kind::Service, &name)?.places.iter().any(|mode| mode == "http");
+    let run = scripts.start(Kind::Service, &name, current_number())?;
+    let http = scripts.find(Kind::Service, &name)?.contexts.iter().any(|mode| mode == "http");
     let (ours, theirs) = Socket::pair(PIPE_CAPACITY);
     let (generation, front) = (Arc::clone(&txn.generation), Arc::clone(&txn.front));
     let mut own = Transaction::new(generation, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
-    (own.request, own.response) = (txn.request.clone(), Head::spare());
+    (own.request, own.response) = (txn.request.clone(), Head::from_pool());
     // Generate the unique ID now, or the script and the log would each generate their own.
     let _ = txn.plain_inputs().unique_id();
     own.record.unique_id.clone_from(&txn.record.unique_id);
@@ -166,7 +166,7 @@ struct Applet {
     response: ResponseState,
     variables: SharedVariables,
     /// The request's `set_priv` value.
-    priv_value: Rc<Cell<Option<Kept>>>,
+    priv_value: Rc<Cell<Option<StoredValue>>>,
 }
 
 impl Applet {
@@ -174,7 +174,7 @@ impl Applet {
         // Ignore errors: the client has gone, and needs no response.
         let _ = run.drive(async |run| self.run_script(run).await).await;
         let may_send_more = !self.body.is_done() || self.txn.request.method() == b"CONNECT";
-        std::mem::take(&mut self.txn.response).give_back();
+        std::mem::take(&mut self.txn.response).recycle();
         let Side { transport, input, .. } = &mut self.side;
         // Discard what the script has not read: a client that is disconnected while it sends may miss the response.
         if transport.close().await.is_ok() && self.http && may_send_more {
@@ -193,7 +193,7 @@ impl Applet {
             let generation = Arc::clone(&self.txn.generation);
             let subject = Subject::Rule(&mut self.txn, Received::default());
             let mut own = self.priv_value.take();
-            let step = run.go(&mut ScriptContext::new(&generation, subject), &mut own, resume_args);
+            let step = run.step(&mut ScriptContext::new(&generation, subject), &mut own, resume_args);
             self.priv_value.set(own);
             let step = waits.observe(step);
             let is_output = matches!(&step, Step::Wait(operation, _) if operation == "head" || operation == "send");
@@ -257,7 +257,7 @@ impl Applet {
     async fn read_request_head(&mut self) -> io::Result<Vec<Datum>> {
         // Only the framing is needed, so the head goes into a buffer that is still unused.
         let head = &mut self.txn.response;
-        let limits = h1::Limits { head: usize::MAX, fields: usize::MAX };
+        let limits = h1::Limits { head: usize::MAX, headers: usize::MAX };
         let framing = loop {
             match h1::parse_request(self.side.input.bytes(), head, &limits, true) {
                 Ok(Some(parsed)) => {

@@ -1,7 +1,7 @@
 //! The class `StickTable`.
 
 use lua::Datum;
-use proxy_select::stick::{Key, KeyType, Row, Shown, Table};
+use proxy_select::stick::{Key, KeyType, Row, RowValue, Table};
 use sample::Value;
 
 use crate::state::{Generation, time};
@@ -75,7 +75,7 @@ fn index(key: &Key) -> Datum {
 
 /// What an entry stores, by name.
 fn values(row: &Row) -> Vec<(Datum, Datum)> {
-    let value = |shown: &Shown| match &shown.name {
+    let value = |shown: &RowValue| match &shown.name {
         Some(name) => Datum::from(&**name),
         None => Datum::Int(i64::try_from(shown.value).unwrap_or(i64::MAX)),
     };

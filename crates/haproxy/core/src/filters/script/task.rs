@@ -163,7 +163,7 @@ async fn run_tasks(
                 let may_be_called = may_wait(scripts)
                     && replaced.get_or_insert_with(Instant::now).elapsed() < LAST_REQUESTS
                     && process.clients.all().iter().any(|it| it.is_older(now.loaded_id));
-                if !may_be_called && !scripts.are_called() {
+                if !may_be_called && !scripts.has_active_calls() {
                     break;
                 }
             }
@@ -200,7 +200,7 @@ async fn run_task(mut run: Driven<'_>, mut generation: Arc<Generation>, mut gate
             generation = now;
         }
         let mut context = ScriptContext::new(&generation, Subject::Detached);
-        resume_args = match waits.observe(run.go(&mut context, &mut priv_value, resume_args)) {
+        resume_args = match waits.observe(run.step(&mut context, &mut priv_value, resume_args)) {
             Step::Done(_) => return,
             Step::Failed(reason) => return log_error(&generation, &format!("Lua task: {reason}.")),
             Step::Yield => {

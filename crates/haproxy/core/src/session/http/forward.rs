@@ -449,7 +449,7 @@ impl Session {
             && !is_truncated
             && let Some(socket) = self.client.transport.options()
         {
-            sys::closing::in_order(&*socket);
+            sys::closing::set_graceful(&*socket);
         }
         // Also without a cork: the FIN must leave before a reset for bytes that the client is sending just now.
         if plan.is_last && ended.is_ok() {

@@ -26,7 +26,7 @@ pub(super) fn is_misdirected(txn: &Transaction) -> bool {
 fn admits(acceptor: &Acceptor, session: &Tls, txn: &Transaction) -> bool {
     let request = &txn.request;
     // Only the lenient parser accepts a request whose host a server may read differently.
-    if txn.front.config.options.accept_invalid_request && !h1::is_unequivocal(request) {
+    if txn.front.config.options.accept_invalid_request && !h1::has_unambiguous_target(request) {
         return false;
     }
     let admits = |host: &[u8]| acceptor.admits(session, &String::from_utf8_lossy(host));

@@ -110,7 +110,7 @@ impl Session {
         self.txn.record.idle = (now - self.ready_at) as i64;
         self.txn.record.requested = clock::date(now);
         self.txn.record.request = 0;
-        self.txn.response = Head::spare();
+        self.txn.response = Head::from_pool();
         if self.txn.request.method().is_empty() {
             self.reject_malformed(Cause::ProxyAbort, 400).await;
         } else {
@@ -201,8 +201,8 @@ impl Session {
         loop {
             if !self.client.input.is_empty() {
                 let started = *started.get_or_insert_with(|| {
-                    self.txn.request = Head::spare();
-                    self.txn.response = Head::spare();
+                    self.txn.request = Head::from_pool();
+                    self.txn.response = Head::from_pool();
                     let now = clock::tick();
                     self.txn.record.idle = (now - self.ready_at) as i64;
                     now
@@ -214,7 +214,7 @@ impl Session {
                     lenient,
                 ) {
                     Ok(Some(_))
-                        if h1::has_formless_target(&self.txn.request)
+                        if h1::has_invalid_target_form(&self.txn.request)
                             && self.has(Change::FormlessTarget) =>
                     {
                         return Box::pin(self.reject_malformed(Cause::ProxyAbort, 400)).await;

@@ -169,7 +169,7 @@ impl Session {
         let txn = &mut self.txn;
         if proxy.config.options.restrict_names == Some(false) {
             txn.request.retain(|name, _| is_plain(name));
-        } else if !txn.request.fields().all(|(name, _)| is_plain(name)) {
+        } else if !txn.request.headers().all(|(name, _)| is_plain(name)) {
             txn.count_denied_request(proxy);
             txn.count(Data::ErrorCount, 1);
             txn.set_termination(Cause::ProxyAbort, Phase::Request);

@@ -1,4 +1,4 @@
-use proxy_select::health::Order;
+use proxy_select::health::AdminCommand;
 use proxy_select::select::{Assignment, SelectionCriteria};
 
 use super::*;
@@ -57,9 +57,9 @@ fn unusable(generation: &Generation) -> Vec<String> {
     all.filter(|it| !it.usable).map(|it| format!("{} {}", it.name, it.state)).collect()
 }
 
-fn command(generation: &Generation, order: Order) {
+fn command(generation: &Generation, order: AdminCommand) {
     let app = &generation.proxies[0];
-    health::report_event(generation, app, &app.servers[0], Event::Order(order), None);
+    health::report_event(generation, app, &app.servers[0], Event::Command(order), None);
 }
 
 #[test]
@@ -76,9 +76,9 @@ fn an_override_is_in_effect_from_the_start_and_after_a_reload() {
 #[test]
 fn commands_take_effect_only_after_the_override_ends() {
     let generation = start(vec![record("app/a", DRAIN)]);
-    command(&generation, Order::Ready);
+    command(&generation, AdminCommand::Ready);
     assert_eq!(unusable(&generation), ["app/a DRAIN"]);
-    command(&generation, Order::Maintain);
+    command(&generation, AdminCommand::Maintain);
     generation.process.overrides.replace(Vec::new(), at(1));
     assert_eq!(unusable(&generation), ["app/a MAINT"]);
 }
@@ -140,7 +140,7 @@ fn requests_from_before_a_reload_are_counted_and_obey_overrides() {
     assert!((0..20).all(|_| assign(None) == Assignment::Server(1)));
     let _without = reload(&same, &CONFIG.replace(" server a 198.51.100.1:80 weight 10\n", ""));
     assert_eq!(listed(), [("FINISHING".to_owned(), 1)]);
-    lock(&old.proxies[0].pool).give_back(0, time());
+    lock(&old.proxies[0].pool).release(0, time());
     assert_eq!(listed(), []);
 }
 

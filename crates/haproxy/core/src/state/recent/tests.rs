@@ -24,7 +24,7 @@ fn failed(server: &str, target: &str) -> Record {
 }
 
 fn add(recent: &RecentRequests, thread: usize, record: &Record, seconds: u64) {
-    recent.record(thread, Kind::ServerError, record, Spent::default(), at(seconds));
+    recent.record(thread, Kind::ServerError, record, PhaseDurations::default(), at(seconds));
 }
 
 fn all(recent: &RecentRequests, now: u64) -> Recorded {
@@ -37,8 +37,8 @@ fn paths(group: &Group) -> Vec<(&str, u64)> {
 
 #[test]
 fn only_failures_and_long_waits_for_response_headers_are_recorded() {
-    let waited = |server| Spent { queue: 300, connect: 200, server, ..Spent::default() };
-    let download = Spent { client: 5000, transfer: 60_000, ..Spent::default() };
+    let waited = |server| PhaseDurations { queue: 300, connect: 200, server, ..PhaseDurations::default() };
+    let download = PhaseDurations { client: 5000, transfer: 60_000, ..PhaseDurations::default() };
     for (http, cause, phase, status, server_status, spent, expected) in [
         (true, Normal, Phase::None, 500, 500, waited(5000), Some(Kind::ServerError)),
         (true, LocalResponse, Phase::Headers, 200, 503, waited(0), Some(Kind::ServerError)),

@@ -48,7 +48,7 @@ impl Net {
         });
         let mut net = Self { ends: ends.collect(), nodes, now, written: BTreeMap::new() };
         // The first node was running before the others.
-        net.nodes[0].learning.succeeded(true, now);
+        net.nodes[0].learning.predecessor_finished(true, now);
         net
     }
 
@@ -60,14 +60,14 @@ impl Net {
         let learning = &mut self.nodes[*node].learning;
         session.handle(&received, self.now).unwrap();
         while let Some(event) = session.poll_event() {
-            if let Event::Taught(complete) = event {
-                learning.taught(peer, complete, self.now);
+            if let Event::ResyncFinished(complete) = event {
+                learning.peer_finished(peer, complete, self.now);
             }
         }
-        if learning.asks(peer, true) {
-            session.ask();
+        if learning.should_request(peer, true) {
+            session.request_resync();
         }
-        session.hold_back(learning.is_taught());
+        session.pause_changes(learning.is_learning());
         session.poll_output(learning.is_complete(), self.now, wire);
         !received.is_empty() || !wire.is_empty()
     }
@@ -83,7 +83,7 @@ impl Net {
             let positions = if same { session.positions() } else { &[] };
             *session = Session::new(Arc::clone(tables), positions, true, self.now);
             wire.clear();
-            learning.lost(peer, self.now);
+            learning.peer_disconnected(peer, self.now);
         }
     }
 

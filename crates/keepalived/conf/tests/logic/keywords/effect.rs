@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keepalived_conf::keywords::{Block, BlockId, Keyword, Role, Standing};
+use keepalived_conf::keywords::{Block, BlockId, Keyword, Role, KeywordStatus};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Options, load_text};
@@ -39,7 +39,7 @@ fn model(text: &str) -> Model {
 
 /// Whether a keyword is allowed to have no effect.
 fn is_exempt(block: &Block, keyword: &Keyword) -> bool {
-    matches!(keyword.standing, Standing::Ignored(_))
+    matches!(keyword.status, KeywordStatus::Ignored(_))
         || keyword.role == Role::Unused
         || LOWERING_ONLY.contains(&keyword.name)
         || allowed_alone(block.id, keyword.name)

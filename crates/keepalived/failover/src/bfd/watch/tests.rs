@@ -69,7 +69,7 @@ impl Link {
                                 node.watch.handle_change(&change, &mut node.sessions, now);
                             node.reported.extend(updates.map(|(_, state)| state));
                         }
-                        Output::Stranger(stranger) => {
+                        Output::SessionRequest(stranger) => {
                             node.watch.accept(&stranger, true, &mut node.sessions, now);
                         }
                     }
@@ -255,7 +255,7 @@ fn incoming_sessions_are_limited_and_must_come_from_neighbours() {
         let (hops, at) = (packet.key.hops, link.now);
         let arrival = Arrival { hops, interface, from, to, ttl, at, payload };
         sessions.handle(&arrival, link.now).unwrap();
-        let Some(Output::Stranger(stranger)) = sessions.poll_output() else { panic!("no request") };
+        let Some(Output::SessionRequest(stranger)) = sessions.poll_output() else { panic!("no request") };
         watch.accept(&stranger, shares_router, &mut sessions, link.now);
         assert_eq!(sessions.iter().count(), expected);
     }
@@ -273,7 +273,7 @@ fn configured_session_survives_the_restart_of_a_master() {
     link.run(SECOND * 3);
     // The master resigns, its backup takes over, and only then the session goes down.
     link.request(1, 0, None);
-    link.nodes[0].sessions.abandon(theirs);
+    link.nodes[0].sessions.remove_silently(theirs);
     link.run(LINGER * 2);
     configure(&mut link, 0);
     link.run(SECOND * 3);

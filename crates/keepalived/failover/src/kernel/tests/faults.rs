@@ -613,7 +613,7 @@ fn run_steps(steps: &[Step], marks: bool, crashes: bool) {
             Step::LoseEvents => kernel.0.borrow_mut().lose_events(),
             Step::Ipv6(on) => kernel.0.borrow_mut().set_ipv6(1, on),
             Step::Link(ifindex, up) => {
-                kernel.0.borrow_mut().relent();
+                kernel.0.borrow_mut().clear_errors();
                 if up {
                     fixture.apply_external(Request::SetLinkUp { ifindex });
                 } else {
@@ -621,7 +621,7 @@ fn run_steps(steps: &[Step], marks: bool, crashes: bool) {
                 }
             }
             Step::RemoveAddress(which) => {
-                kernel.0.borrow_mut().relent();
+                kernel.0.borrow_mut().clear_errors();
                 let existing = fixture.kernel.addresses().unwrap();
                 if let Some(address) = existing.get(which) {
                     own_exists &= address.ip != own.ip;
@@ -629,7 +629,7 @@ fn run_steps(steps: &[Step], marks: bool, crashes: bool) {
                 }
             }
             Step::Flush => {
-                kernel.0.borrow_mut().relent();
+                kernel.0.borrow_mut().clear_errors();
                 for route in fixture.kernel.routes().unwrap() {
                     fixture.apply_external(Request::DelRoute(route));
                 }
@@ -645,7 +645,7 @@ fn run_steps(steps: &[Step], marks: bool, crashes: bool) {
                 }
             }
             Step::Crash if crashes => {
-                kernel.0.borrow_mut().relent();
+                kernel.0.borrow_mut().clear_errors();
                 kernel.0.borrow_mut().take_events();
                 fixture.crash();
                 for (owner, (config, held)) in OWNERS.into_iter().zip(wanted) {
@@ -665,7 +665,7 @@ fn run_steps(steps: &[Step], marks: bool, crashes: bool) {
     }
     {
         let mut kernel = fixture.kernel.0.borrow_mut();
-        kernel.relent();
+        kernel.clear_errors();
         kernel.set_ipv6(1, true);
     }
     for ifindex in [1, 2] {

@@ -184,7 +184,7 @@ pub(crate) fn passed(text: &str) -> File {
     let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
     let mut model =
         keepalived_conf::lower::lower(&loaded.tree, &keepalived_conf::lower::BuiltinNames).model;
-    notify::outside::Queries::of(&model).answers(|found| model.outside = found.clone());
+    notify::outside::Queries::of(&model).run(|found| model.outside = found.clone());
     let share = keepalived_conf::passing::Share::Balancer;
     sys::memfd::sealed_by("test", |to| keepalived_conf::passing::encode(&model, share, to)).unwrap()
 }

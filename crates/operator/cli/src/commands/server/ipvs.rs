@@ -36,12 +36,12 @@ pub(super) fn wait_drained(
         match progress.verdict() {
             Verdict::Drained => return Ok(()),
             Verdict::Ended(name) => {
-                return Err(Error::InVain(format!(
+                return Err(Error::Unattainable(format!(
                     "{name} is no longer draining: another command or a reload cancelled the drain"
                 )));
             }
             Verdict::Sorry(name) => {
-                return Err(Error::InVain(format!(
+                return Err(Error::Unattainable(format!(
                     "{name} still receives connections: it is also the sorry server, and the \
                      quorum is lost"
                 )));
@@ -104,7 +104,7 @@ impl Progress {
             shown.virtual_servers.iter().flat_map(|v| v.real_servers.iter().map(move |r| (v, r)));
         for (v, r) in all {
             let names = (v.name.clone(), r.name.clone());
-            if !(real_server == ALL || r.answers_to(real_server) || followed.contains(&names)) {
+            if !(real_server == ALL || r.matches_name(real_server) || followed.contains(&names)) {
                 continue;
             }
             if v.sorry_server.as_ref().is_some_and(|it| it.active && it.name == r.name) {

@@ -60,8 +60,8 @@ impl Nodes {
 
     /// Runs a command.
     pub(super) fn run(&self, verb: Verb, command: &Command) -> Result<Outcome, Refusal> {
-        let path = format!("/v1/servers/{}", verb.word());
-        let response = match self.api.ask("POST", &path, Some(command), TIMEOUT) {
+        let path = format!("/v1/servers/{}", verb.as_str());
+        let response = match self.api.request("POST", &path, Some(command), TIMEOUT) {
             Err(error) if self.has_no_daemon(&error) && command.server.is_some() => {
                 return self.run_without_daemon(verb, command, error);
             }
@@ -80,7 +80,7 @@ impl Nodes {
         command: &Command,
         cause: Error,
     ) -> Result<Outcome, Refusal> {
-        let by = sys::users::who(std::process::id(), sys::users::own_ids().0);
+        let by = sys::users::describe_process_user(std::process::id(), sys::users::own_ids().0);
         let mut outcome = standalone::run(verb, command, &by).map_err(|failure| match failure {
             standalone::Error::Refused(overrides::plan::Refusal::Unknown { .. }) => {
                 Refusal::Unknown(explain(failure, cause))
@@ -99,7 +99,7 @@ impl Nodes {
 
     /// Whether no daemon runs. A socket that was named explicitly must respond: the name may have a typo.
     fn has_no_daemon(&self, error: &Error) -> bool {
-        error.nobody_listens()
+        error.is_daemon_absent()
             && matches!(error, Error::Connect { path, .. } if path == Path::new(SOCKET))
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use control::overrides::{ServerState, Target};
 use control::server_commands::{NodeServers, Outcome};
 use inspect::api::Error;
-use process::output::harmless;
+use process::output::escape_controls;
 
 use super::ipvs;
 use super::nodes::Nodes;
@@ -50,9 +50,9 @@ pub(super) fn wait(
         });
         match listed.map_or_else(|error| Progress::Unknown(error.to_string()), |it| progress(&it)) {
             Progress::Drained => return Ok(()),
-            Progress::Failed(reason) => return Err(Error::InVain(reason)),
+            Progress::Failed(reason) => return Err(Error::Unattainable(reason)),
             Progress::Unknown(reason) if responded.elapsed() > GRACE => {
-                return Err(Error::InVain(format!(
+                return Err(Error::Unattainable(format!(
                     "cannot tell whether {target} is drained: {reason}\nThe drain stays in effect"
                 )));
             }
@@ -63,7 +63,7 @@ pub(super) fn wait(
                     .as_ref()
                     .is_none_or(|(last, at)| *last != text && at.elapsed() > PROGRESS_INTERVAL)
                 {
-                    writeln!(out, "{}", harmless(&text))?;
+                    writeln!(out, "{}", escape_controls(&text))?;
                     out.flush()?;
                     shown = Some((text, responded));
                 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use control::Timestamp;
 use control::balancing::{Balancing, Health, VirtualServer};
 use control::daemon::Status;
-use control::latency::within;
+use control::latency::percentile;
 use control::overview::{Nodes, Problem, Router};
 use control::proxy::{Backend, ProxyStatus};
 use control::snapshot::State;
@@ -183,7 +183,7 @@ fn since(before: &[u64], now: &[u64]) -> Vec<u64> {
 
 fn latency(before: &[u64], now: &[u64]) -> Latency {
     let counts = since(before, now);
-    Latency { p50: within(&counts, 50), p95: within(&counts, 95) }
+    Latency { p50: percentile(&counts, 50), p95: percentile(&counts, 95) }
 }
 
 fn backend(now: &Backend, before: Option<&Backend>, rate: &Rate) -> Service {

@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::time::Duration;
 
-use process::output::harmless;
+use process::output::escape_controls;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
@@ -86,7 +86,7 @@ impl Screen {
         let mut text = String::from("\x1b[H");
         for (row, line) in lines.iter().take(usize::from(size.1)).enumerate() {
             text.push_str(if row == 0 { "" } else { "\r\n" });
-            text.push_str(&harmless(&line.painted(colour)));
+            text.push_str(&escape_controls(&line.painted(colour)));
             text.push_str("\x1b[K");
         }
         text.push_str("\x1b[J");

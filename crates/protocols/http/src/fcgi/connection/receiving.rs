@@ -99,20 +99,20 @@ impl<W: Default> Connection<W> {
             self.changed.push(id.into());
         }
         if finished {
-            self.draining |= !self.settings.keep;
+            self.draining |= !self.settings.keep_conn;
             self.requests.retain(|request| !(request.released && request.finished));
         }
     }
 
     /// Applies the limits in `FCGI_GET_VALUES_RESULT`.
     fn values(&mut self) {
-        if !self.settings.ask {
+        if !self.settings.get_values {
             return;
         }
         for (name, value) in record::pairs(&self.content) {
             let number = std::str::from_utf8(value).ok().and_then(|value| value.parse().ok());
             match (name, number) {
-                (b"FCGI_MAX_REQS", Some(limit)) => self.settings.requests = limit,
+                (b"FCGI_MAX_REQS", Some(limit)) => self.settings.max_requests = limit,
                 (b"FCGI_MPXS_CONNS", Some(flag)) => self.settings.multiplexes = flag > 0,
                 _ => {}
             }

@@ -13,11 +13,11 @@ mod abandoned;
 mod receiving;
 mod streams;
 
-use super::counters::Tally;
+use super::counters::FrameCounters;
 use super::frame::{self, PREFACE, Reason, kind, setting};
 use super::hpack::{Decoder, HeaderList};
 use super::pool;
-use super::reset_allowance::Pace;
+use super::reset_allowance::ResetAllowance;
 use super::stream::Stream;
 use crate::h1::Limits;
 
@@ -37,13 +37,13 @@ const SHORT_BODY: usize = 4096;
 /// The output size at which reading from a server pauses. The heads of all its requests may be queued.
 const MAX_OUTPUT_TO_SERVERS: usize = 4 * MAX_OUTPUT;
 /// The limit for client frames that make no progress (empty frames, pings, settings). Each frame with data cancels one,
-/// and time resets the score: see [`Connection::calm_down`]. At half the limit, the client gets a `GOAWAY`.
+/// and time resets the score: see [`Connection::reset_flood_score`]. At half the limit, the client gets a `GOAWAY`.
 const MAX_FLOOD_SCORE: u32 = 10_000;
 /// The flood score of an aborted stream. A stream that ends normally subtracts the same amount.
 const ABORT_SCORE: u32 = 10;
 /// A stream that the client cancels after this many milliseconds, or after its response head, counts as ended normally:
 /// it has occupied its slot as long as other streams do. This must cover calls with a deadline of 50 ms.
-pub const WAITED: u64 = 40;
+pub const CANCEL_GRACE_MS: u64 = 40;
 /// The most response heads queued per stream. Further interim responses are dropped.
 const MAX_QUEUED_HEADS: usize = 32;
 /// The largest flow control window.
@@ -124,13 +124,13 @@ pub enum Read {
     /// This many bytes were read.
     Data(usize),
     /// No data is available yet.
-    Nothing,
+    Pending,
     /// Everything was read; trailers are in [`Connection::trailers`].
     End,
     /// The stream was reset.
     Reset,
     /// The peer closed its side of the connection before the stream ended, and may still be reading.
-    Gone,
+    Disconnected,
 }
 
 /// A header block that awaits `CONTINUATION` frames.
@@ -190,14 +190,14 @@ pub struct Connection<W> {
     eof_received: bool,
     ended: bool,
     flood_score: u32,
-    reset_allowance: Pace,
+    reset_allowance: ResetAllowance,
     /// See [`Self::set_time`].
     now: u64,
     /// See [`Self::take_malformed`].
     malformed: Malformed,
     /// See [`Self::glitches`].
     glitches: u32,
-    counters: Tally,
+    counters: FrameCounters,
     /// How many streams the client has opened.
     opened: u32,
     /// The last stream that our `GOAWAY` admits.
@@ -285,11 +285,11 @@ impl<W: Default> Connection<W> {
             eof_received: false,
             ended: false,
             flood_score: 0,
-            reset_allowance: Pace::since(0),
+            reset_allowance: ResetAllowance::since(0),
             now: 0,
             malformed: Malformed::default(),
             glitches: 0,
-            counters: Tally::default(),
+            counters: FrameCounters::default(),
             opened: 0,
             last_admitted: MAX_STREAM_ID,
             owes_goaway: false,
@@ -382,12 +382,12 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether the peer supports extended `CONNECT` (RFC 8441).
-    pub fn tunnels(&self) -> bool {
+    pub fn supports_extended_connect(&self) -> bool {
         self.peer_settings.connect
     }
 
     /// How many more requests may be sent now (as client).
-    pub fn room_for_streams(&self) -> usize {
+    pub fn available_streams(&self) -> usize {
         if self.draining || self.ended || self.last >= 1 << 30 {
             return 0;
         }
@@ -441,12 +441,12 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether [`Self::shut_down`] was called, or the peer has sent `GOAWAY`.
-    pub fn is_parting(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.draining
     }
 
     /// Records that the peer has closed its side. A client may still want its responses.
-    pub fn hang_up(&mut self) {
+    pub fn handle_eof(&mut self) {
         self.eof_received = true;
         if self.role == Role::Client {
             return self.end(Reason::NoError);
@@ -454,13 +454,13 @@ impl<W: Default> Connection<W> {
         self.changed.extend(self.streams.iter().map(|stream| stream.id));
     }
 
-    /// Whether [`Self::hang_up`] was called, so that the socket has no more input.
-    pub fn is_silent(&self) -> bool {
+    /// Whether [`Self::handle_eof`] was called, so that the socket has no more input.
+    pub fn has_received_eof(&self) -> bool {
         self.eof_received
     }
 
     /// Whether the peer is closing and no streams remain.
-    pub fn is_left(&self) -> bool {
+    pub fn is_peer_done(&self) -> bool {
         let is_closing = self.eof_received || self.goaway_received && self.role == Role::Server;
         is_closing && self.streams.is_empty()
     }
@@ -471,7 +471,7 @@ impl<W: Default> Connection<W> {
             self.ended = true;
             self.send_pending_resets();
             // A peer that has already finished needs no `GOAWAY`.
-            if reason != Reason::NoError || !self.is_left() {
+            if reason != Reason::NoError || !self.is_peer_done() {
                 self.go_away(self.last.min(self.last_admitted), reason);
             }
             for stream in &mut self.streams {
@@ -502,7 +502,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// The counts since the last call.
-    pub fn take_tally(&mut self) -> Tally {
+    pub fn take_counters(&mut self) -> FrameCounters {
         std::mem::take(&mut self.counters)
     }
 
@@ -512,7 +512,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Resets the flood score. Call it periodically.
-    pub fn calm_down(&mut self) {
+    pub fn reset_flood_score(&mut self) {
         self.flood_score = 0;
     }
 }

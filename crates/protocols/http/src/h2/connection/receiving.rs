@@ -5,7 +5,7 @@ use super::super::message::{self, MessageError};
 use super::super::stream::Stream;
 use super::{
     ABORT_SCORE, Connection, GROWTH_PER_MILLISECOND, HeaderBlock, INITIAL_WINDOW, MAX_FLOOD_SCORE,
-    MAX_QUEUED_HEADS, MAX_WINDOW, Pace, Role, WAITED,
+    MAX_QUEUED_HEADS, MAX_WINDOW, ResetAllowance, Role, CANCEL_GRACE_MS,
 };
 use crate::h1::{self, Framing, Limits, Parsed};
 use crate::{Head, Version};
@@ -50,7 +50,7 @@ impl<W: Default> Connection<W> {
             if head.kind != kind::SETTINGS || head.has(flag::ACK) {
                 return Err(Reason::Protocol);
             }
-            self.reset_allowance = Pace::since(self.now);
+            self.reset_allowance = ResetAllowance::since(self.now);
         }
         let processed = self.frame(head, payload);
         self.preface_received[1] = true;
@@ -237,9 +237,9 @@ impl<W: Default> Connection<W> {
         if self.flood_score > MAX_FLOOD_SCORE { Err(Reason::EnhanceYourCalm) } else { Ok(()) }
     }
 
-    /// Counts an aborted stream. It adds to the flood score only beyond the connection's [`Pace`].
+    /// Counts an aborted stream. It adds to the flood score only beyond the connection's [`ResetAllowance`].
     fn count_aborted_stream(&mut self) -> Result<(), Reason> {
-        if self.reset_allowance.excuses(self.now) {
+        if self.reset_allowance.try_consume(self.now) {
             Ok(())
         } else {
             self.add_flood_score(ABORT_SCORE)
@@ -413,7 +413,7 @@ impl<W: Default> Connection<W> {
     }
 
     fn handle_header_block(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Reason> {
-        let Limits { head, fields: max_count } = self.local_settings.head;
+        let Limits { head, headers: max_count } = self.local_settings.head;
         // Trailers need no reserve for headers that rules add.
         let is_last = ends && id <= self.last && self.find(id).is_some_and(|it| it.has_final_head);
         let bytes = if is_last { h1::trailer_limit() } else { head };
@@ -444,7 +444,7 @@ impl<W: Default> Connection<W> {
             }
         } else {
             let request_kind = (stream.request_kind.method(), stream.request_kind.upgrade);
-            let mut head = Head::spare();
+            let mut head = Head::from_pool();
             match message::response(headers, ends, request_kind, &mut head) {
                 Ok(_) if headers.overflow => Err(Reason::EnhanceYourCalm),
                 Ok(parsed) => {
@@ -489,7 +489,7 @@ impl<W: Default> Connection<W> {
             self.glitch(1);
             return self.refuse(id, ends, Reason::RefusedStream);
         }
-        let mut head = Head::spare();
+        let mut head = Head::from_pool();
         let read = message::request(&self.headers, ends, Version::Http2, &mut head);
         let parsed = match read {
             Ok(parsed) if !self.headers.overflow => parsed,
@@ -518,7 +518,7 @@ impl<W: Default> Connection<W> {
         let mut stream =
             Box::new(Stream::new(self.role, id, self.peer_settings.window, window.into()));
         stream.has_final_head = true;
-        stream.cancel_allowed_at = self.now + WAITED;
+        stream.cancel_allowed_at = self.now + CANCEL_GRACE_MS;
         stream.recv_closed = ends;
         if let Framing::Length(length) = parsed.framing {
             stream.expected = Some(length);

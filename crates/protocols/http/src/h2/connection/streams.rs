@@ -46,7 +46,7 @@ impl<W: Default> Connection<W> {
     /// Opens a stream, if one is [available](Self::room_for_streams). Its head must be sent before the next one is
     /// opened.
     pub fn open(&mut self) -> Option<u32> {
-        if self.room_for_streams() == 0 {
+        if self.available_streams() == 0 {
             return None;
         }
         self.last = if self.last == 0 { 1 } else { self.last + 2 };
@@ -90,7 +90,7 @@ impl<W: Default> Connection<W> {
 
     /// Whether the server's `GOAWAY` guarantees that it has not processed this request (6.8). A reset with
     /// `REFUSED_STREAM` does not count: proxies also send it for requests that they have forwarded.
-    pub fn is_turned_away(&self, id: u32) -> bool {
+    pub fn is_refused_by_goaway(&self, id: u32) -> bool {
         self.index_of(id)
             .is_ok_and(|index| self.streams[index].reset == Some(Reason::RefusedStream))
     }
@@ -107,7 +107,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether the peer sent an invalid response.
-    pub fn is_broken(&self, id: u32) -> bool {
+    pub fn is_malformed(&self, id: u32) -> bool {
         self.index_of(id).is_ok_and(|index| self.streams[index].malformed)
     }
 
@@ -134,8 +134,8 @@ impl<W: Default> Connection<W> {
                 _ if client && stream.recv_closed => Read::End,
                 Some(_) => Read::Reset,
                 None if stream.recv_closed => Read::End,
-                None if eof_received => Read::Gone,
-                None => Read::Nothing,
+                None if eof_received => Read::Disconnected,
+                None => Read::Pending,
             };
         }
         let length = data.len().min(buffer.len());
@@ -233,12 +233,12 @@ impl<W: Default> Connection<W> {
     }
 
     /// How many bytes of data may be sent now. `None`: the stream was reset.
-    pub fn room(&mut self, id: u32) -> Option<usize> {
-        self.room_for(id, usize::MAX)
+    pub fn send_capacity(&mut self, id: u32) -> Option<usize> {
+        self.send_capacity_for(id, usize::MAX)
     }
 
-    /// Like [`Self::room`], for a caller that has at most `length` bytes to send.
-    pub fn room_for(&mut self, id: u32, length: usize) -> Option<usize> {
+    /// Like [`Self::send_capacity`], for a caller that has at most `length` bytes to send.
+    pub fn send_capacity_for(&mut self, id: u32, length: usize) -> Option<usize> {
         let waiting = self.output().len();
         let (window, frame, turn) = (self.window, self.peer_settings.frame, self.turn);
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;

@@ -35,7 +35,7 @@ fn post(client: &mut Connection<()>) -> Option<u32> {
 /// Sends as much as the windows allow.
 fn upload(client: &mut Connection<()>, server: &mut Connection<()>, id: u32) {
     exchange(client, server);
-    while let Some(capacity @ 1..) = client.room(id) {
+    while let Some(capacity @ 1..) = client.send_capacity(id) {
         client.send(id, &vec![0; capacity], false);
         exchange(client, server);
     }
@@ -118,7 +118,7 @@ fn full_windows_in_both_directions_do_not_deadlock() {
     exchange(&mut client, &mut server);
     server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
     for side in [&mut client, &mut server] {
-        while let Some(capacity @ 1..) = side.room(id) {
+        while let Some(capacity @ 1..) = side.send_capacity(id) {
             side.send(id, &vec![0; capacity], false);
         }
     }
@@ -183,7 +183,7 @@ fn only_the_stream_that_ended_the_connection_is_malformed() {
     client.receive(&frame(HEADERS, 0, oversized, b""));
     client.receive(&frame(CONTINUATION, 0, oversized, &[0; 16_000]).repeat(8));
     assert!(!client.is_open() && client.is_reset(other));
-    assert_eq!((client.is_broken(oversized), client.is_broken(other)), (true, false));
+    assert_eq!((client.is_malformed(oversized), client.is_malformed(other)), (true, false));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn request_and_response_round_trip() {
     server.release(id);
     server.shut_down();
     exchange(&mut client, &mut server);
-    assert!(client.room_for_streams() == 0 && client.is_open());
+    assert!(client.available_streams() == 0 && client.is_open());
 }
 
 #[test]

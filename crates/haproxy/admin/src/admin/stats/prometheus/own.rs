@@ -153,7 +153,7 @@ async fn certificate_times(
     let (config, mut all) = (&generation.config, BTreeMap::new());
     for certificate in certificates::all_in_use(config) {
         all.entry(certificate.path.to_string_lossy()).or_insert_with(|| {
-            let period = certificate.overdue(config).unwrap_or_default();
+            let period = certificate.overdue_period(config).unwrap_or_default();
             [period.start, period.end]
         });
         // Parsing thousands of certificates must not hold up this thread's clients.
