@@ -54,8 +54,8 @@ mod session;
 mod sessions;
 
 pub use io::{
-    Arrival, Cause, Change, Hops, Key, Neighbor, Output, Rejection, Saved, SessionId, Settings,
-    Stranger, Transmit,
+    Arrival, Cause, Change, Hops, Key, Neighbor, Output, Rejection, Saved, SessionId,
+    SessionRequest, Settings, Transmit,
 };
 pub use packet::{Diagnostic, Interval, LENGTH, Malformed, Packet, State};
 pub use session::{Counters, Session};

@@ -78,17 +78,18 @@ async fn apply(console: &Console, change: &Change) -> Result<Applied, Failure> {
     if *change != Change::Read {
         // A balancer that is not running reads the store when it starts.
         let reply = console.link.roles.role(BALANCER, &ServerRequest::Overrides);
-        let refused =
-            match timeout(BALANCER_TIMEOUT, reply).await.unwrap_or(Err(control::link::Error::Late))
-            {
-                Ok(Some(Reply::Error(reason))) => Some(reason),
-                Ok(Some(Reply::Done(text))) => {
-                    notes = text;
-                    None
-                }
-                Ok(_) => None,
-                Err(error) => Some(error.to_string()),
-            };
+        let refused = match timeout(BALANCER_TIMEOUT, reply)
+            .await
+            .unwrap_or(Err(control::link::Error::RoleTimeout))
+        {
+            Ok(Some(Reply::Error(reason))) => Some(reason),
+            Ok(Some(Reply::Done(text))) => {
+                notes = text;
+                None
+            }
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        };
         let refused = refused.map(|it| Missed::new(Reason::NotInEffect, format!("balancer: {it}")));
         replica.undelivered.replace(state.undelivered.clone().or(refused));
         replica.changed.notify_one();
@@ -105,14 +106,15 @@ async fn request(
     let mut connection = match process.take() {
         Some(connection) => connection,
         None => {
-            let connection = console.link.roles.connect_by(SupervisorRequest::OverrideStore).await;
+            let connection =
+                console.link.roles.connect_with(SupervisorRequest::OverrideStore).await;
             connection
                 .map_err(failure)?
                 .ok_or_else(|| failure("the daemon cannot start a process"))?
         }
     };
-    connection.say(change).await.map_err(failure)?;
-    let response = connection.reply_by(overrides::service::parse).await.map_err(failure)?;
+    connection.send(change).await.map_err(failure)?;
+    let response = connection.reply_with(overrides::service::parse).await.map_err(failure)?;
     *process = Some(connection);
     Ok(response)
 }
