@@ -24,8 +24,11 @@ pub fn run(data: &[u8]) {
         let _ = (certificate.printed_names(), certificate.names_issuer(&certificate));
         assert!(certificate.alternative_hosts().len() <= certificate.hosts().len());
         let _ = certificate.extension(&[0x55, 0x1d, 0x11]);
-        let _ =
-            (certificate.authority(), certificate.may_sign(), certificate.is_for(Purpose::Client));
+        let _ = (
+            certificate.ca_path_length(),
+            certificate.may_sign(),
+            certificate.is_for(Purpose::Client),
+        );
         let _ = certificate.has_key_for(Purpose::Server);
         assert!(
             ocsp::responder(&certificate)
@@ -65,26 +68,26 @@ pub fn run(data: &[u8]) {
 }
 
 fn format_name(name: &Name<'_>) {
-    let _ = (name.one_line(), name.spaced(), name.rfc2253(), name.plain());
+    let _ = (name.one_line(), name.spaced(), name.rfc2253(), name.canonical());
     let _ = (name.entry(b"CN", 1), name.entry(b"CN", -1), name.entry(b"OU", 2));
 }
 
 fn handshake(data: &[u8]) {
     assert!(ClientHello::name(data).is_none() || RawHello::of(data).extension(0).is_some());
     for kind in [0, 10, 46] {
-        assert!(ClientHello::place_of_kind(data, kind).is_none_or(|at| data[at] == kind));
-        let mut offsets = ClientHello::places_of_kind(data, kind);
+        assert!(ClientHello::extension_offset(data, kind).is_none_or(|at| data[at] == kind));
+        let mut offsets = ClientHello::extension_offsets(data, kind);
         assert!(offsets.iter().all(|at| data[*at] == kind));
         // Bytes are rewritten as they arrive, so an offset must be known as soon as its byte is present.
         let half = data.len() / 2;
         offsets.retain(|at| *at < half);
-        assert_eq!(ClientHello::places_of_kind(&data[..half], kind), offsets);
+        assert_eq!(ClientHello::extension_offsets(&data[..half], kind), offsets);
     }
     if let Some(mut hello) = ClientHello::read(data) {
         // The result must not change when more data arrives.
         let more = [data, &[23, 3, 3, 0, 1, 0]].concat();
         assert_eq!(ClientHello::read(&more).as_ref(), Some(&hello));
-        hello.cut(100);
+        hello.truncate(100);
         let lists = [&hello.ciphers, &hello.extensions, &hello.groups, &hello.formats];
         assert!(lists.iter().map(|list| list.len()).sum::<usize>() <= 100);
     }

@@ -1,6 +1,6 @@
 //! DNS responses: nothing panics, the header matches the first bytes, and records can be formatted.
 
-use probe::dns::{Query, RecordType, Stray, head, records};
+use probe::dns::{Query, RecordType, Unrelated, head, records};
 
 pub fn run(data: &[u8]) {
     let id = data.first_chunk().map_or(0, |id| u16::from_be_bytes(*id));
@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
             assert!(head.code < 16);
         }
         Err(stray) => {
-            assert!(stray != Stray::OtherId, "the ID matches the query");
+            assert!(stray != Unrelated::OtherId, "the ID matches the query");
             assert!(!stray.to_string().is_empty());
         }
     }

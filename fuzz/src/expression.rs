@@ -3,7 +3,7 @@
 //!
 //! Input: two option bits, the pattern's length, the pattern and the text.
 
-use probe::regex::{Expression, Pattern, objection};
+use probe::regex::{Expression, Pattern, pattern_error};
 
 const OPTIONS: [&str; 16] = [
     "caseless",
@@ -37,7 +37,7 @@ pub fn run(data: &[u8]) {
     match Expression::new(&regex) {
         Err(reason) => {
             assert!(!reason.to_string().is_empty());
-            assert_eq!(objection(&regex), Some(reason.to_string()));
+            assert_eq!(pattern_error(&regex), Some(reason.to_string()));
         }
         Ok(expression) => {
             if let Ok(Some(at)) = expression.find(text) {

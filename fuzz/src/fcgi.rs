@@ -10,7 +10,7 @@ use http::h2::Read;
 
 use super::portions::portions;
 
-const LIMITS: Limits = Limits { head: 100_000, fields: 1000 };
+const LIMITS: Limits = Limits { head: 100_000, headers: 1000 };
 
 pub fn run(data: &[u8]) {
     let Some((&[one, two], data)) = data.split_first_chunk() else { return };
@@ -37,7 +37,8 @@ fn records(mut data: &[u8]) -> Vec<u8> {
 type Response = (Vec<u8>, Vec<u8>, Read);
 
 fn exchange(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Response>, Vec<u8>, usize) {
-    let settings = Settings { ask: true, multiplexes: true, requests: 2, ..Settings::default() };
+    let settings =
+        Settings { get_values: true, multiplexes: true, max_requests: 2, ..Settings::default() };
     let mut connection = Connection::<()>::new(settings);
     let requests = [connection.open(), connection.open()].map(|id| id.expect("a free stream"));
     for (id, head_only) in requests.into_iter().zip([false, true]) {
@@ -54,7 +55,7 @@ fn exchange(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Response>, Vec<u8
     let responses = requests.map(|id| read_response(&mut connection, id));
     requests.into_iter().for_each(|id| connection.release(id));
     assert_eq!(connection.streams(), 0);
-    (responses.into(), errors, connection.room_for_streams())
+    (responses.into(), errors, connection.available_streams())
 }
 
 fn read_response(connection: &mut Connection<()>, id: u32) -> Response {

@@ -19,7 +19,7 @@ pub fn run(data: &[u8]) {
                         .split(|&byte| byte == b',')
                         .all(|it| { Forwarded::parse(it.trim_ascii()).is_some() })
             );
-            let _ = (forwarded::is_host(text), forwarded::is_hidden(text));
+            let _ = (forwarded::is_host(text), forwarded::is_obfuscated(text));
         }
         3 => {
             let rest = list::without(text, &[b"close", b"a"]);

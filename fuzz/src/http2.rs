@@ -10,7 +10,7 @@ use http::h2::{Connection, PREFACE, Read, Role, Settings};
 
 use super::portions::portions;
 
-const LIMITS: Limits = Limits { head: 100_000, fields: 1000 };
+const LIMITS: Limits = Limits { head: 100_000, headers: 1000 };
 
 pub fn run(data: &[u8]) {
     let Some((&[one, two], data)) = data.split_first_chunk() else { return };
@@ -49,7 +49,7 @@ fn serve(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Request>, bool) {
         buffer.drain(..taken);
         while let Some(id) = connection.accept() {
             let (head, _) = connection.take_head(id).expect("a stream begins with a head");
-            requests.push((id, written(&head), Vec::new(), Read::Nothing));
+            requests.push((id, written(&head), Vec::new(), Read::Pending));
         }
         for (id, _, body, state) in &mut requests {
             let mut chunk = [0; 100];

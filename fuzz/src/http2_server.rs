@@ -9,7 +9,7 @@ use http::{Head, Version};
 
 use super::portions::portions;
 
-const LIMITS: Limits = Limits { head: 100_000, fields: 1000 };
+const LIMITS: Limits = Limits { head: 100_000, headers: 1000 };
 
 pub fn run(data: &[u8]) {
     let Some((&[one, two], data)) = data.split_first_chunk() else { return };
@@ -44,7 +44,7 @@ fn exchange(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Response>, bool) 
     });
     connection.send(requests[1], b"abc", true);
     connection.sent(connection.output().len());
-    let mut responses = requests.map(|_| (Vec::new(), Vec::new(), Vec::new(), Read::Nothing));
+    let mut responses = requests.map(|_| (Vec::new(), Vec::new(), Vec::new(), Read::Pending));
     let mut lengths = [None; 2];
     let mut buffer = Vec::new();
     for portion in portions {

@@ -4,12 +4,12 @@
 //! Input: two alternating chunk lengths, then frames (type, length, payload).
 
 use http::h1::Limits;
-use http::h3::{Code, Failure, Peer, Reader, Request, Seen};
+use http::h3::{Code, Failure, Peer, PeerState, Reader, Request};
 
 use super::http2::written;
 use super::portions::portions;
 
-const LIMITS: Limits = Limits { head: 100_000, fields: 1000 };
+const LIMITS: Limits = Limits { head: 100_000, headers: 1000 };
 
 pub fn run(data: &[u8]) {
     let Some((&[one, two], data)) = data.split_first_chunk() else { return };
@@ -55,7 +55,7 @@ fn request<'a>(portions: impl Iterator<Item = &'a [u8]>) -> Read {
 }
 
 fn peer<'a>(mut portions: impl Iterator<Item = &'a [u8]>) -> Result<bool, Code> {
-    let (mut peer, mut seen) = (Peer::default(), Seen::default());
+    let (mut peer, mut seen) = (Peer::default(), PeerState::default());
     portions.try_for_each(|portion| peer.receive(portion, &mut seen))?;
-    Ok(seen.leaving)
+    Ok(seen.goaway_received)
 }

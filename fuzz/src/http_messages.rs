@@ -9,7 +9,7 @@ use http::{Head, cookie};
 
 use super::portions::portions;
 
-const LIMITS: Limits = Limits { head: 1000, fields: 20 };
+const LIMITS: Limits = Limits { head: 1000, headers: 20 };
 /// For rewritten heads, which may have gained carriage returns and spaces after colons.
 const WIDER: Limits = Limits { head: 1100, ..LIMITS };
 

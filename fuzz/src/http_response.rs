@@ -6,7 +6,7 @@
 use http::Head;
 use http::h1::tolerant;
 use probe::http::response::{End, Malformed, Piece, Progress, Response};
-use probe::http::{HttpFailure, Judge, Page};
+use probe::http::{HttpFailure, Page, Validator};
 use probe::regex::{Expression, Pattern};
 
 use super::portions::portions;
@@ -44,12 +44,12 @@ pub fn run(data: &[u8]) {
 type Read = (Vec<u8>, Vec<u8>, Result<End, Malformed>, Result<(), HttpFailure>);
 
 fn read(page: &Page, portions: &mut dyn Iterator<Item = &[u8]>) -> Read {
-    let (mut response, mut judge) = (Response::new(), Judge::new(page));
+    let (mut response, mut judge) = (Response::new(), Validator::new(page));
     let (mut head, mut body) = (Vec::new(), Vec::new());
     let mut ended = None;
     for portion in portions {
-        let taken = response.take(portion, &mut |piece| {
-            judge.take(&piece);
+        let taken = response.feed(portion, &mut |piece| {
+            judge.feed(&piece);
             match piece {
                 Piece::Head(part) => head.extend_from_slice(part),
                 Piece::Body(part) => body.extend_from_slice(part),
@@ -70,12 +70,12 @@ fn read(page: &Page, portions: &mut dyn Iterator<Item = &[u8]>) -> Read {
     }
     let end = ended.unwrap_or_else(|| response.end());
     let judged = end.clone().map_err(HttpFailure::from).and_then(|end| {
-        judge.status(response.status().expect("headers are complete"))?;
-        let Some(search) = judge.body(end)? else { return Ok(()) };
+        judge.check_status(response.status().expect("headers are complete"))?;
+        let Some(search) = judge.check_body(end)? else { return Ok(()) };
         let expression = page.regex.as_ref().expect("a regex");
         let expression = Expression::new(expression).expect("a valid regex");
-        let found = expression.find_in_answer(&search.answer, search.head);
-        judge.found(found.map_err(Into::into), end)
+        let found = expression.find_in_response(&search.response, search.head);
+        judge.check_match(found.map_err(Into::into), end)
     });
     (head, body, end, judged)
 }

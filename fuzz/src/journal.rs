@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use diagnose::timeline::{Choice, Timeline};
+use diagnose::timeline::{EventFilter, Timeline};
 use journal::Contents;
 
 pub fn run(data: &[u8]) {
@@ -18,19 +18,21 @@ pub fn run(data: &[u8]) {
     assert_eq!((read.entries.len(), read.unreadable), (journal.entries.len(), 0));
 
     let names: BTreeSet<&str> = journal.entries.iter().map(|entry| &*entry.node).collect();
-    let all = Choice { details: true, ..Choice::default() };
+    let all = EventFilter { details: true, ..EventFilter::default() };
     let timeline = Timeline::of(journal.entries.clone(), &all);
     assert_eq!(timeline.nodes.len(), names.len());
-    for choice in
-        [all, Choice::default(), Choice { name: Some("a".to_owned()), ..Choice::default() }]
-    {
+    for choice in [
+        all,
+        EventFilter::default(),
+        EventFilter { name: Some("a".to_owned()), ..EventFilter::default() },
+    ] {
         let timeline = Timeline::of(journal.entries.clone(), &choice);
         assert!(timeline.incidents.iter().all(|incident| !incident.events.is_empty()));
         let _ = timeline.text(&|time| time.micros.to_string());
     }
     let steps = journal.entries.into_iter().filter_map(|entry| match entry.what {
-        control::journal::What::Input(step) => Some(*step),
-        control::journal::What::Event(_) => None,
+        control::journal::EntryContent::Input(step) => Some(*step),
+        control::journal::EntryContent::Event(_) => None,
     });
     let _ = vrrp::replay(steps, 10_000);
 }

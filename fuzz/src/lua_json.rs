@@ -40,9 +40,9 @@ pub fn run(data: &[u8]) {
     // lua-json does not join the halves of a surrogate pair.
     let has_pair = data.windows(3).any(|it| it.eq_ignore_ascii_case(br"\ud"));
     for name in ["cjson", "json.decode"] {
-        let mut run = SCRIPTS.with(|it| it.begin(Kind::Converter, name, 0)).unwrap();
+        let mut run = SCRIPTS.with(|it| it.start(Kind::Converter, name, 0)).unwrap();
         let args = vec![data.into()];
-        match (run.go(&mut Installed, &mut None, args), &wanted) {
+        match (run.step(&mut Installed, &mut None, args), &wanted) {
             (Step::Done(values), Some(wanted)) if name == "cjson" || !has_pair => {
                 assert!(is_same(&values[0], wanted, 8), "{name}: {values:?} for {wanted}");
             }

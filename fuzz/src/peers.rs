@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peers::{Event, Fault, Greeting, Position, Session, Shared, Status};
+use peers::{Event, Fault, PeerHello, Position, Session, Shared, Status};
 use proxy_select::Time;
 use proxy_select::stick::{Data, KeyType, Settings, Store, Table};
 
@@ -28,14 +28,14 @@ pub fn run(data: &[u8]) {
 }
 
 fn greeting(data: &[u8]) {
-    match Greeting::read(data) {
+    match PeerHello::read(data) {
         Ok(Some((greeting, length))) => {
             assert!(length <= data.len());
             let again = greeting.to_string();
-            assert_eq!(Greeting::read(again.as_bytes()), Ok(Some((greeting, again.len()))));
+            assert_eq!(PeerHello::read(again.as_bytes()), Ok(Some((greeting, again.len()))));
         }
         Ok(None) => assert!(data.len() < 4096, "the hello message has no size limit"),
-        Err(status) => assert!(status != Status::Welcome),
+        Err(status) => assert!(status != Status::Accepted),
     }
     if let Ok(Some((status, length))) = Status::read(data) {
         assert!(length <= data.len() && !status.to_string().is_empty());
@@ -53,7 +53,7 @@ fn receive(portions: &mut dyn Iterator<Item = &[u8]>, flags: u8) -> Received {
     let tables = tables();
     let mut session = Session::new(Arc::clone(&tables), &[], flags & 1 != 0, NOW);
     if flags & 2 != 0 {
-        session.ask();
+        session.request_resync();
     }
     let refused = portions.map(|portion| session.handle(portion, NOW)).find_map(Result::err);
     let events = std::iter::from_fn(|| session.poll_event()).collect();

@@ -224,7 +224,7 @@ impl All {
         let users =
             UserList { name: "ul".to_owned(), groups: user.groups.clone(), users: vec![user] };
         let mut compiler = Compiler::new(&Maps, vec![Arc::new(users)]);
-        compiler.begin("fe");
+        compiler.start_proxy("fe");
         let mut compile = |text: &&str| match compiler.expression(text) {
             Ok(expression) => expression,
             Err(error) => panic!("{text}: {error}"),
@@ -308,7 +308,7 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     fn new(stream: &'a [u8]) -> Self {
-        let limits = Limits { head: 16 * 1024, fields: 101 };
+        let limits = Limits { head: 16 * 1024, headers: 101 };
         let (mut request, mut response) = (Head::default(), Head::default());
         let of_request = parse_request(stream, &mut request, &limits, true).ok().flatten();
         let of_response = parse_response(stream, &mut response, b"GET", &limits, true);

@@ -18,7 +18,7 @@ pub fn run(data: &[u8]) {
 fn read<'a>(portions: impl Iterator<Item = &'a [u8]>) -> (Vec<u16>, Option<Malformed>) {
     let (mut reader, mut replies) = (ReplyReader::new(), Vec::new());
     for portion in portions {
-        reader.take(portion);
+        reader.feed(portion);
         loop {
             match reader.reply() {
                 Ok(Some(reply)) => replies.push(reply),

@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
-use std::fs::{self, DirEntry, Permissions};
+use std::fs::{self, DirEntry};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -122,7 +122,8 @@ pub struct Listener {
 
 impl Listener {
     /// Listens under a hidden name, which clients do not find. Removes the sockets of processes that have exited.
-    pub fn unpublished(service: Service, directory: &Path, mode: u32) -> io::Result<Self> {
+    /// Only this user may connect, except to [`Service::Overrides`], whose mode follows the umask.
+    pub fn unpublished(service: Service, directory: &Path) -> io::Result<Self> {
         sys::fsafe::make_public_directory(directory)?;
         for path in service.entries(directory)?.iter().map(DirEntry::path) {
             if sys::channel::connect(&path).is_err_and(|error| has_exited(&error)) {
@@ -132,7 +133,10 @@ impl Listener {
         let path = directory.join(format!(".{}", service.name(std::process::id())));
         let _ = fs::remove_file(&path);
         let listener = Self { socket: UnixListener::bind(&path)?, service, path };
-        fs::set_permissions(&listener.path, Permissions::from_mode(mode))?;
+        // The directory's owner can replace the file with another one, so a mode is never widened after `bind`.
+        if service != Service::Overrides {
+            sys::fsafe::set_socket_access(&listener.path, Some(0o600), None, None)?;
+        }
         listener.socket.set_nonblocking(true)?;
         // The umask may have let other users connect until now.
         while listener.socket.accept().is_ok() {}
@@ -140,8 +144,8 @@ impl Listener {
     }
 
     /// Listens in [`DIRECTORY`], under the name that clients search for.
-    pub fn published(service: Service, mode: u32) -> io::Result<Self> {
-        Self::unpublished(service, Path::new(DIRECTORY), mode)?.publish_over(None)
+    pub fn published(service: Service) -> io::Result<Self> {
+        Self::unpublished(service, Path::new(DIRECTORY))?.publish_over(None)
     }
 
     /// Gives the socket its public name, in place of `old` or any other socket of that name.
@@ -198,7 +202,7 @@ mod tests {
         listen(&other, Backlog::new(0).unwrap()).unwrap();
         let _client = UnixStream::connect(&hung).unwrap();
 
-        let mut listener = Listener::unpublished(Service::Proxy, directory, 0o600).unwrap();
+        let mut listener = Listener::unpublished(Service::Proxy, directory).unwrap();
         assert!(!dead.exists());
         assert_eq!(Service::Proxy.find(directory).unwrap(), std::slice::from_ref(&hung));
         listener.publish().unwrap();

@@ -24,8 +24,10 @@ pub const DAEMON_TIMEOUT: Duration = Duration::from_secs(1);
 /// The overrides with which a proxy starts: those of the daemon or, without a daemon, those in the store.
 pub fn initial() -> Result<Vec<Override>, Error> {
     let daemons = Service::Overrides.find(Path::new(DIRECTORY)).unwrap_or_default();
-    if let Some(list) = daemons.first().and_then(|it| receive_initial(it).ok()) {
-        return Ok(list);
+    match daemons.first().map(|it| receive_initial(it)) {
+        Some(Ok(list)) => return Ok(list),
+        Some(Err(error)) => log::warn!("the daemon has not sent the server overrides: {error}"),
+        None => {}
     }
     let store = Store::of_proxies()?;
     // That daemon would never report the end of an override to this proxy.

@@ -4,7 +4,7 @@
 //! ```text
 //!   file ──load──► states: one shared, and one per thread ──► functions that it registered
 //!                     │
-//!    Run::resume(host, values) ──► Done(values) | Wait(for what) | Yield | Failed(why)
+//!    Run::step(host, values) ──► Done(values) | Wait(for what) | Yield | Failed(why)
 //!        ▲    │ calls
 //!        │    └──► Host: calls into the proxy, which return immediately
 //!        └──────── the caller waits, then resumes the script

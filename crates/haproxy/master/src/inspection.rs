@@ -53,7 +53,7 @@ type Files<R> = (Vec<String>, PathBuf, BTreeMap<String, String>, R);
 
 /// Creates the socket, for the master's user alone.
 pub(super) fn listen() -> io::Result<Listener> {
-    Listener::published(Service::Master, 0o600)
+    Listener::published(Service::Master)
 }
 
 /// The next waiting client, with its request.

@@ -11,20 +11,18 @@ use sys::channel::Channel;
 use crate::messages::TRACKING_SOCKET;
 use crate::overrides;
 
-const MODE: u32 = 0o600;
-
 pub(crate) type TrackingSocket = Listener;
 
 /// Creates and publishes the socket. `None` means that this proxy cannot be tracked, which is logged.
 pub(crate) fn listen() -> Option<TrackingSocket> {
-    let listening = Listener::published(Service::Proxy, MODE);
+    let listening = Listener::published(Service::Proxy);
     // An ordinary user's proxy cannot write to that directory, and does not need to.
     listening.inspect_err(|error| log::debug!("track_proxy: {DIRECTORY}: {error}")).ok()
 }
 
 /// Creates a socket that trackers do not find until it is published.
 pub(crate) fn unpublished() -> Option<TrackingSocket> {
-    Listener::unpublished(Service::Proxy, Path::new(DIRECTORY), MODE).ok()
+    Listener::unpublished(Service::Proxy, Path::new(DIRECTORY)).ok()
 }
 
 /// Whether a socket is published for this pid. After an upgrade it is that of the previous binary.
@@ -39,7 +37,7 @@ pub(crate) fn restore(current: &mut Option<TrackingSocket>, worker: &Channel) ->
     {
         return Ok(());
     }
-    let new = Listener::unpublished(Service::Proxy, Path::new(DIRECTORY), MODE)?;
+    let new = Listener::unpublished(Service::Proxy, Path::new(DIRECTORY))?;
     worker.send(TRACKING_SOCKET, &[new.socket.as_fd()])?;
     let old = current.take();
     let published = current.insert(new.publish_over(old)?);

@@ -121,7 +121,7 @@ impl Driver {
 
     /// Whether the peer accepts another request.
     pub fn is_open(&self) -> bool {
-        lock(&self.shared).connection.room_for_streams() > 0
+        lock(&self.shared).connection.available_streams() > 0
     }
 
     /// How many streams are used now.

@@ -141,7 +141,7 @@ impl Shared {
         // The session that opened it may be gone, and then cannot retire it.
         let is_unresponsive = !self.connection.has_peer_settings()
             && self.last_received + stream::UNRESPONSIVE_AFTER <= clock::now();
-        !is_unresponsive && self.reserved < self.connection.room_for_streams()
+        !is_unresponsive && self.reserved < self.connection.available_streams()
     }
 
     /// Whether a stream is open or reserved.

@@ -187,7 +187,7 @@ fn is_irrelevant(source: &Source, nodes: &[Node]) -> bool {
     }
     let is_wanted = |node: &Node| match destination(source, node) {
         Ok(Some((_, path))) => !node.protected.contains(&path),
-        _ => suitable_folders(source, node).next().is_some(),
+        _ => has_certificate(source) && suitable_folders(source, node).next().is_some(),
     };
     !nodes.iter().any(is_wanted)
 }
@@ -254,7 +254,15 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
         Some((service, service.main.clone()?))
     };
     match named[..] {
-        [] => Ok(by_content().or_else(|| by_folder(source, node))),
+        // A part of the configuration must not replace the main file, unless it was named as a sibling of that file.
+        [] => Ok(match (by_folder(source, node), by_content()) {
+            (Some((_, part)), Some(main))
+                if !source.is_optional && part.parent() == main.1.parent() =>
+            {
+                Some(main)
+            }
+            (part, main) => part.or(main),
+        }),
         [(service, (path, _))] => Ok(Some((service, path.clone()))),
         [(_, (first, _)), (_, (second, _)), ..] => Err(format!(
             "{}: {} reads both {} and {}. Put the file at the path that it replaces, and apply it \
@@ -314,10 +322,12 @@ fn suitable_folders<'a>(
     })
 }
 
-/// Whether the source has a certificate or a CRL.
+/// Whether the source has a certificate or a CRL, and is not a backup copy in a given directory.
 fn has_certificate(source: &Source) -> bool {
-    let text = text(source);
-    ["CERTIFICATE-----", "X509 CRL-----"].iter().any(|it| text.contains(it))
+    let (text, path) = (text(source), source.absolute.to_string_lossy());
+    let is_backup = ["~", ".bak", ".old", ".orig", ".save"].iter().any(|it| path.ends_with(it));
+    !(source.is_optional && is_backup)
+        && ["CERTIFICATE-----", "X509 CRL-----"].iter().any(|it| text.contains(it))
 }
 
 /// The nodes that a source names: by `NODE=`, by being this node's own keepalived.conf, by a word of its file name, or

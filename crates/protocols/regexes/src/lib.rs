@@ -76,7 +76,7 @@ pub enum PatternError {
     #[error("`never_backslash_c` forbids \\C")]
     BackslashC,
     /// The minimum offset lies beyond the searched part.
-    #[error("only the first {} bytes of a response are searched", SEARCHED)]
+    #[error("only the first {} bytes of a response are searched", MAX_SEARCHED)]
     Offset,
     /// The pattern has a syntax error.
     #[error("{0}")]

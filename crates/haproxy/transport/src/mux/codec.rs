@@ -70,7 +70,7 @@ impl Codec {
         is_open(&self) -> bool;
         has_peer_settings(&self) -> bool;
         streams(&self) -> usize;
-        room_for_streams(&self) -> usize;
+        available_streams(&self) -> usize;
     }
 
     /// Whether there may be output to send.

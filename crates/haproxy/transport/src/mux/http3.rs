@@ -285,7 +285,7 @@ impl Client {
     }
 
     /// Servers open no streams.
-    pub(crate) fn room_for_streams(&self) -> usize {
+    pub(crate) fn available_streams(&self) -> usize {
         0
     }
 

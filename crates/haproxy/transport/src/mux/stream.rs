@@ -191,7 +191,7 @@ impl Stream {
     /// The state of the server's connection preface.
     pub fn greeting(&self) -> Greeting {
         let connection = &lock(&self.shared).connection;
-        match connection.room_for_streams() + connection.streams() {
+        match connection.available_streams() + connection.streams() {
             _ if !connection.has_peer_settings() => Greeting::Missing,
             0 => Greeting::WithoutRoom,
             _ => Greeting::Ready,
@@ -207,7 +207,7 @@ impl Stream {
     /// the room.
     pub fn is_crowded_out(&self) -> bool {
         let connection = &lock(&self.shared).connection;
-        self.id == NOT_OPENED && connection.room_for_streams() == 0 && connection.streams() > 0
+        self.id == NOT_OPENED && connection.available_streams() == 0 && connection.streams() > 0
     }
 
     /// Waits until a head has arrived, or none can arrive any more.
@@ -435,7 +435,7 @@ impl Stream {
 
     /// Whether the stream is unopened, and its connection accepts a request.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.id == 0 && lock(&self.shared).connection.room_for_streams() > 0
+        self.id == 0 && lock(&self.shared).connection.available_streams() > 0
     }
 
     /// Sends the available part of a body; see [`crate::transport::Transport::poll_send`].
@@ -531,7 +531,7 @@ impl Stream {
             shared.after_read();
             return Poll::Ready(Ok(()));
         }
-        if self.id == 0 && shared.connection.room_for_streams() > 0 {
+        if self.id == 0 && shared.connection.available_streams() > 0 {
             return Poll::Pending;
         }
         match shared.connection.read(self.id, room.initialize_unfilled()) {

@@ -19,7 +19,10 @@ impl Supervisor {
         }
         self.close_proxy_socket();
         // A proxy may run as any user. `serve_starting_proxy` checks it.
-        let listener = Listener::published(Service::Overrides, 0o666).and_then(|listener| {
+        sys::fsafe::set_umask(0);
+        let listener = Listener::published(Service::Overrides);
+        sys::fsafe::set_umask(self.settings.umask);
+        let listener = listener.and_then(|listener| {
             self.events.register(&listener.socket, STARTING_PROXY, Interest::Readable)?;
             Ok(listener)
         });

@@ -186,3 +186,29 @@ fn file_of_a_directory_is_installed_or_refused_unless_it_is_irrelevant() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn new_part_goes_into_its_directory_and_backups_are_skipped() {
+    let mut node = node("lb1", "a");
+    let folder = Listed { is_configuration: true, ..Listed::default() };
+    node.services[0].folders.insert("/etc/haproxy/conf.d".into(), folder);
+    let source = |path: &str, text, is_optional| Source {
+        given: path.into(),
+        real: path.into(),
+        argument: path.into(),
+        absolute: path.into(),
+        node: None,
+        is_optional,
+        file: file(text),
+    };
+    for is_optional in [false, true] {
+        let part = source("/home/conf.d/shop.cfg", "backend shop\n", is_optional);
+        let (_, path) = destination(&part, &node).unwrap().unwrap();
+        assert_eq!(path, Path::new("/etc/haproxy/conf.d/shop.cfg"));
+    }
+    let backup = source("/home/certs/shop.pem.bak", "-----BEGIN CERTIFICATE-----\n", true);
+    for unused in [backup, source("/home/ansible.cfg", "[ssh_connection]\n", true)] {
+        assert!(destination(&unused, &node).unwrap().is_none());
+        assert!(is_irrelevant(&unused, std::slice::from_ref(&node)));
+    }
+}

@@ -236,7 +236,7 @@ impl<W: Default> Connection<W> {
         self.requests.iter_mut().find(|request| u32::from(request.id) == id && !request.released)
     }
 
-    /// Allocates a request ID, if one is [available](Self::room_for_streams). IDs rotate: a PHP script may keep writing
+    /// Allocates a request ID, if one is [available](Self::available_streams). IDs rotate: a PHP script may keep writing
     /// after `fastcgi_finish_request()`, and that output must not become the next request's response.
     pub fn open(&mut self) -> Option<u32> {
         if self.available_streams() == 0 {
@@ -369,7 +369,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Whether the request completed and the connection can be reused. The next request must wait for a [free
-    /// slot](Self::room_for_streams), because the application may not have finished this one.
+    /// slot](Self::available_streams), because the application may not have finished this one.
     pub fn is_reusable(&mut self, id: u32) -> bool {
         let usable = self.settings.keep_conn && !(self.draining || self.ended);
         usable && self.find(id).is_some_and(|it| it.response_ended && it.request_sent && !it.reset)

@@ -43,7 +43,7 @@ impl<W: Default> Connection<W> {
         self.streams.len() > limit && in_progress.count() >= limit
     }
 
-    /// Opens a stream, if one is [available](Self::room_for_streams). Its head must be sent before the next one is
+    /// Opens a stream, if one is [available](Self::available_streams). Its head must be sent before the next one is
     /// opened.
     pub fn open(&mut self) -> Option<u32> {
         if self.available_streams() == 0 {
