@@ -380,7 +380,7 @@ fn words_keep_their_source_spans() {
         .trail(word.span)
         .map(|step| format!("{:?} {}", step.expander, loaded.sources.text(step.used_at)))
         .collect();
-    assert_eq!(trail, ["Definition(\"I\") $I", "Round(\"i=2\") ~SEQ(i,2)"]);
+    assert_eq!(trail, ["Definition(\"I\") $I", "Iteration(\"i=2\") ~SEQ(i,2)"]);
 }
 
 #[test]
