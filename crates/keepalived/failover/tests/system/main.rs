@@ -442,10 +442,10 @@ fn initial_failure_is_notified_only_as_fault() {
          vrrp_script it {{\n script /bin/true\n init_fail\n}}\n{}{}{}",
         path("fifo"),
         path("file"),
-        tracking("51", 51),
-        tracking("52", 52),
+        tracking("file", 51),
+        tracking("process", 52),
         // It has not failed: `notify_fault` might stop what it checks.
-        tracking("53", 53),
+        tracking("script", 53),
     );
     let _node = Node::start(&text);
     let deadline = Instant::now() + WAIT_LIMIT;
@@ -588,9 +588,9 @@ fn renamed_trackers_keep_their_state() {
              vrrp_script {name} {{\n script /bin/false\n}}\n{}{}{}",
             path("fifo"),
             path("file"),
-            tracking("51", 51),
-            tracking("52", 52),
-            tracking("53", 53),
+            tracking("file", 51),
+            tracking("process", 52),
+            tracking("script", 53),
         )
     };
     let read_until = |word: &str, count| {
