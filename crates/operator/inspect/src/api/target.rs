@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
+use control::sockets::Service;
+
 use super::{Api, Error};
 
 /// How the user identifies a daemon.
@@ -52,14 +54,21 @@ fn socket_of(pid: u32) -> Option<PathBuf> {
     let table = std::fs::read(process.join("net/unix")).ok()?;
     // The table has the names of all users' sockets, unescaped: any bytes, and whole forged lines.
     let mut paths = listening(&String::from_utf8_lossy(&table), &sockets);
+    paths.retain(|it| is_api(it));
     if paths.len() <= 1 {
         return paths.pop_first();
     }
     // The address of the socket itself cannot be forged, but reading it needs permission to trace the process.
     sys::process::listening_sockets(pid).ok()?.into_iter().find_map(|socket| {
         let address = UnixListener::from(socket).local_addr().ok()?;
-        address.as_pathname().map(Path::to_path_buf)
+        address.as_pathname().filter(|it| is_api(it)).map(Path::to_path_buf)
     })
+}
+
+/// The daemon's only other Unix listener is the one for proxies, which was bound under a hidden name.
+fn is_api(socket: &Path) -> bool {
+    let name = socket.file_name().unwrap_or_default().to_string_lossy();
+    Service::Overrides.pid_of(name.trim_start_matches('.').as_ref()).is_none()
 }
 
 /// The paths of those `sockets` that are listening, from the table in `/proc/PID/net/unix`.
