@@ -275,7 +275,7 @@ fn run(ours: &Subject) -> Result<(), LabError> {
     let (status, _) = cluster
         .program(2, "keepalived")?
         .stop(LIMIT)
-        .ok_or_else(|| cluster.removals("Standfast stops on n2"))?;
+        .ok_or_else(|| cluster.timeout_error("Standfast stops on n2"))?;
     assert!(status.success(), "{status}");
     clients.wait_only(lab, &[1])?;
     assert_eq!(clients.report_losses("Standfast is stopped", since), 0);

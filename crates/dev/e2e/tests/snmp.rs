@@ -284,7 +284,7 @@ fn agent_restarts(standfast: &Subject) -> Outcome {
     for round in 1..=2 {
         let missing = || {
             let log = cluster.program(1, "keepalived").ok()?.log();
-            let traps =
+            let count =
                 log.iter().filter(|line| line.text.contains("SNMP: the master agent")).count();
             (count == 2 * round - 1).then_some(())
         };

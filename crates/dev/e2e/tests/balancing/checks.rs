@@ -69,7 +69,7 @@ impl CheckedServer {
     #[track_caller]
     fn expect_up(&mut self, harness: &mut Harness, why: &str) {
         self.ups += 1;
-        harness.count(&format!("{RS} UP"), self.ups);
+        harness.wait_for_fifo(&format!("{RS} UP"), self.ups);
         harness.wait_for_entry(LINE);
         harness.note(format!("up: {why}"));
     }
@@ -78,7 +78,7 @@ impl CheckedServer {
     #[track_caller]
     fn expect_down(&mut self, harness: &mut Harness, why: &str) {
         self.downs += 1;
-        harness.count(&format!("{RS} DOWN"), self.downs);
+        harness.wait_for_fifo(&format!("{RS} DOWN"), self.downs);
         harness.wait_for_no_entry("203.0.113.11");
         harness.note(format!("down: {why}"));
     }
@@ -506,7 +506,7 @@ fn retries(harness: &mut Harness) {
     checked.expect_no_change(harness, "500 three times, then 200");
     server.set_behavior(bad_for(4));
     checked.downs += 1;
-    harness.count(&format!("{RS} DOWN"), checked.downs);
+    harness.wait_for_fifo(&format!("{RS} DOWN"), checked.downs);
     checked.expect_up(harness, "500 four times, then 200 once");
     checked.finish(harness);
 }

@@ -8,7 +8,7 @@ use crate::balancing::harness::Harness;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let further = std::env::var_os("STANDFAST_CONFIGS")
-        .map(|directory| cases::of(Path::new(&directory)))
+        .map(|directory| cases::from_directory(Path::new(&directory)))
         .unwrap_or_default();
     let scenario =
         |Case { name, steps }| Scenario::new(name, move |harness| apply_steps(harness, &steps));

@@ -162,13 +162,13 @@ fn fail_and_recover(harness: &mut Harness, settings: &str, each: &str) {
         .count();
     for number in [2, 1, 3] {
         servers[number - 1] = None;
-        harness.events(&format!("{} [198.51.100.100]:tcp:80 DOWN", rs(number)), 1);
+        harness.wait_for_fifo(&format!("{} [198.51.100.100]:tcp:80 DOWN", rs(number)), 1);
         progress.note(harness, &format!("r{number} is down"));
     }
     let each_before = ups / 3;
     for number in [2, 1, 3] {
         servers[number - 1] = Some(serve(harness, number));
-        harness.events(&format!("{} [198.51.100.100]:tcp:80 UP", rs(number)), each_before + 1);
+        harness.wait_for_fifo(&format!("{} [198.51.100.100]:tcp:80 UP", rs(number)), each_before + 1);
         progress.note(harness, &format!("r{number} is up again"));
     }
     harness.stop();
@@ -184,7 +184,7 @@ fn dead_from_the_start(harness: &mut Harness) {
     harness.wait_quiet_period();
     progress.note(harness, "all are down");
     let _r3 = serve(harness, 3);
-    harness.events("RS [203.0.113.13]:tcp:80 [198.51.100.100]:tcp:80 UP", 1);
+    harness.wait_for_fifo("RS [203.0.113.13]:tcp:80 [198.51.100.100]:tcp:80 UP", 1);
     progress.note(harness, "one is up");
     harness.stop();
     progress.note_end(harness);
@@ -194,7 +194,7 @@ fn dead_without_alpha(harness: &mut Harness) {
     harness.build(3);
     let mut progress = Progress::default();
     harness.start(&text("", ""));
-    harness.events("DOWN", 4);
+    harness.wait_for_fifo("DOWN", 4);
     // All three fail in the same moment.
     progress.note_sorted(harness, "all are down");
     harness.stop();
