@@ -186,7 +186,7 @@ async fn caller(bus: &Connection, call: &Header<'_>) -> String {
 }
 
 async fn send_command(link: &Link, command: &RouterRequest, by: &str) -> Result<(), String> {
-    match link.role(FAILOVER, &Attributed { command: command, by }).await {
+    match link.role(FAILOVER, &Attributed { command, by }).await {
         Ok(Some(Reply::Done(_))) => Ok(()),
         Ok(Some(Reply::Error(reason))) => Err(reason),
         Ok(Some(other)) => Err(format!("unexpected reply: {other:?}")),

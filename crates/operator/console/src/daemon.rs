@@ -107,7 +107,7 @@ impl Link {
         command: &impl ApiRequest,
         by: &str,
     ) -> Result<String, Problem> {
-        let reply = self.role(role, &Attributed { command: command, by }).await;
+        let reply = self.role(role, &Attributed { command, by }).await;
         self.invalidate().await;
         match reply? {
             Reply::Done(text) => Ok(text),

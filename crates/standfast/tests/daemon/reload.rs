@@ -33,7 +33,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("newly_tracked_failure_applies_immediately", tracks_what_is_down),
     ("the_umask_follows_the_file", |stage| umask(stage, &[], [0o077, 0o027])),
     ("the_umask_of_the_command_line_takes_precedence", |stage| {
-        umask(stage, &["-u", "022"], [0o022; 2])
+        umask(stage, &["-u", "022"], [0o022; 2]);
     }),
 ];
 

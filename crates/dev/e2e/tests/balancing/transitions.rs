@@ -168,7 +168,8 @@ fn fail_and_recover(harness: &mut Harness, settings: &str, each: &str) {
     let each_before = ups / 3;
     for number in [2, 1, 3] {
         servers[number - 1] = Some(serve(harness, number));
-        harness.wait_for_fifo(&format!("{} [198.51.100.100]:tcp:80 UP", rs(number)), each_before + 1);
+        harness
+            .wait_for_fifo(&format!("{} [198.51.100.100]:tcp:80 UP", rs(number)), each_before + 1);
         progress.note(harness, &format!("r{number} is up again"));
     }
     harness.stop();

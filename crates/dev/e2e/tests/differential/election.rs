@@ -14,7 +14,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("v3_ipv6_multicast", |stage| life_cycle(stage, |_| Conf::v3_ipv6())),
     Scenario::new("v3_ipv4_unicast", |stage| life_cycle(stage, |n| Conf::v3().unicast(n, &[1, 2]))),
     Scenario::new("v3_ipv6_unicast", |stage| {
-        life_cycle(stage, |n| Conf::v3_ipv6().unicast(n, &[1, 2]))
+        life_cycle(stage, |n| Conf::v3_ipv6().unicast(n, &[1, 2]));
     }),
     Scenario::new("v2_ipv4_multicast", |stage| life_cycle(stage, |_| Conf::v2())),
     Scenario::new("v2_ipv4_unicast", |stage| life_cycle(stage, |n| Conf::v2().unicast(n, &[1, 2]))),

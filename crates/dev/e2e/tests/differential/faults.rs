@@ -40,7 +40,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         .links(2)
         .standfast_only(),
     Scenario::new("backup_with_a_bfd_instance_fails_unnoticed", |stage| {
-        fails_unnoticed(stage, true)
+        fails_unnoticed(stage, true);
     })
     .links(2)
     .standfast_only(),

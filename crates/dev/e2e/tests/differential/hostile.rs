@@ -11,7 +11,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("wrong_time_to_live", |stage| invalid_advert_is_ignored(stage, |it| it.ttl = 64))
         .alone(),
     Scenario::new("wrong_checksum", |stage| {
-        invalid_advert_is_ignored(stage, |it| it.checksum_error = 1)
+        invalid_advert_is_ignored(stage, |it| it.checksum_error = 1);
     })
     .alone(),
     Scenario::new("wrong_version", |stage| invalid_advert_is_ignored(stage, |it| it.version = 2))
@@ -20,7 +20,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         .alone(),
     Scenario::new("wrong_type", |stage| invalid_advert_is_ignored(stage, |it| it.kind = 2)).alone(),
     Scenario::new("other_virtual_router", |stage| {
-        invalid_advert_is_ignored(stage, |it| it.vrid = 99)
+        invalid_advert_is_ignored(stage, |it| it.vrid = 99);
     })
     .alone(),
     Scenario::new("truncated", |stage| invalid_advert_is_ignored(stage, |it| it.max_len = 10))

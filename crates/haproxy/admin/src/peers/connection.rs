@@ -199,7 +199,7 @@ impl PeerConnection<'_> {
                     learning.peer_finished(peer, complete, time());
                 }
                 (Event::ResyncFinished(complete), _) => {
-                    learning.predecessor_finished(complete, time())
+                    learning.predecessor_finished(complete, time());
                 }
                 (Event::ResyncConfirmed, Role::Successor) => return true,
                 _ => {}

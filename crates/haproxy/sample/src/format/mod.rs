@@ -318,14 +318,14 @@ impl Format {
                     let text = value.map(Value::into_bytes).unwrap_or_default();
                     match target {
                         FormatTarget::Message | FormatTarget::Id => {
-                            encode::header(&text, *flags, out)
+                            encode::header(&text, *flags, out);
                         }
                         // As in HAProxy, a NUL ends the value. Log readers would truncate the whole line there.
                         FormatTarget::Line if !flags.binary => {
                             encode::text(text.split(|it| *it == 0).next(), *flags, out);
                         }
                         FormatTarget::Line | FormatTarget::Value => {
-                            encode::text(Some(&text), *flags, out)
+                            encode::text(Some(&text), *flags, out);
                         }
                     }
                 }

@@ -89,7 +89,7 @@ fn a_firewall_that_drops_adverts_comes_first() {
         interface: "eth0".into(),
         is_outgoing: false,
         protocol: 112,
-        location: location,
+        location,
     };
     let host =
         HostSnapshot { barriers: vec![barrier], is_clock_synchronized: Some(false), ..healthy() };
