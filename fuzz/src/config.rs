@@ -8,7 +8,7 @@ use std::path::Path;
 
 use findings::files::MemoryFiles;
 use findings::render;
-use keepalived_conf::checks::{Elsewhere, check};
+use keepalived_conf::checks::{NoEnvironment, check};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::tree::Item;
 use keepalived_conf::{Options, passing};
@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) -> bool {
 
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics.iter().cloned());
-    findings.extend(check(&loaded.tree, &lowered.model, &loaded.sources, &Elsewhere));
+    findings.extend(check(&loaded.tree, &lowered.model, &loaded.sources, &NoEnvironment));
     findings.truncate(2 * MAX_FINDINGS);
     render::sort(&mut findings, &loaded.sources);
     for finding in &findings {

@@ -1,4 +1,4 @@
-//! Queries the machine for the data that a configuration needs, once, and stores it ([`Outside`]).
+//! Queries the machine for the data that a configuration needs, once, and stores it ([`HostData`]).
 //!
 //! ```text
 //!  model ─► Queries ──────► lookups  in a separate process, because a name service may hang

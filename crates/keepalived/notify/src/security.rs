@@ -30,7 +30,7 @@ const DEFAULT_USER_REMEDY: &str = "in global_defs: `script_user root` if a scrip
 /// The kernel's limit for following links.
 const MAX_LINKS: usize = 40;
 
-/// The system to check: the real one ([`RealSystem`]), recorded results ([`Outside`](keepalived_conf::model::Outside))
+/// The system to check: the real one ([`RealSystem`]), recorded results ([`HostData`](keepalived_conf::model::HostData))
 /// or a fake.
 pub trait FileSystem {
     /// `lstat`.

@@ -11,7 +11,7 @@ pub(crate) fn at_utc(year: i64, month: u64, day: u64, time: u64) -> i64 {
     start + ((day - 1) * 86_400 + time).cast_signed()
 }
 
-/// Like [`at_utc`], for a local time.
+/// Like `at_utc`, for a local time.
 pub fn at_local(year: i64, month: u64, day: u64, time: u64) -> Option<u64> {
     let utc = at_utc(year, month, day, time);
     // The UTC offset depends on the result. The first estimate is wrong only near a change of the offset.

@@ -225,7 +225,7 @@ impl Stream {
         self.id == NOT_OPENED
     }
 
-    /// Whether it followed other requests, and its server [has not processed it](http::h2::Connection::is_turned_away).
+    /// Whether it followed other requests, and its server [has not processed it](http::h2::Connection::is_refused_by_goaway).
     /// That can also happen to the session that opened the connection. A server that refuses the very first request
     /// would do so again.
     pub fn is_turned_away(&self) -> bool {
