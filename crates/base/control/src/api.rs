@@ -153,7 +153,7 @@ pub enum ServerRequest {
     Servers {
         /// A name as accepted by [`VirtualServer::matches_name`]; `None`: all.
         ///
-        /// [`VirtualServer::matches_name`]: crate::balancing::VirtualServer::answers_to
+        /// [`VirtualServer::matches_name`]: crate::balancing::VirtualServer::matches_name
         #[serde(default)]
         virtual_server: Option<String>,
     },

@@ -122,7 +122,7 @@ pub enum Output {
     /// A session has changed its state.
     Change(Change),
     /// A neighbour without a session requests one. Nothing is sent unless the caller accepts it with
-    /// [`Sessions::accept`](crate::Sessions::welcome).
+    /// [`Sessions::accept`](crate::Sessions::accept).
     SessionRequest(SessionRequest),
 }
 

@@ -1,6 +1,6 @@
 //! The statistics counters of a connection.
 
-/// Frames, errors and streams, since they were last [taken](super::Connection::take_tally).
+/// Frames, errors and streams, since they were last [taken](super::Connection::take_counters).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameCounters {
     /// Received `HEADERS` frames.
