@@ -116,7 +116,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// An empty head that reuses the memory of one [returned](Self::give_back) on this thread.
+    /// An empty head that reuses the memory of one [returned](Self::recycle) on this thread.
     pub fn from_pool() -> Self {
         // The pool is gone while the thread exits.
         POOL.try_with(|pool| pool.borrow_mut().pop()).ok().flatten().unwrap_or_default()

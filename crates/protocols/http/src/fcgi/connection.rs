@@ -286,7 +286,7 @@ impl<W: Default> Connection<W> {
         Some(if full { 0 } else { STDIN_RECORD_SIZE })
     }
 
-    /// Sends a part of the body, which must fit the [capacity](Self::room).
+    /// Sends a part of the body, which must fit the [capacity](Self::send_capacity).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let Some(request) =
             self.find(id).filter(|it| !(it.request_sent || it.reset || it.finished))

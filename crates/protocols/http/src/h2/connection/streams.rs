@@ -255,19 +255,19 @@ impl<W: Default> Connection<W> {
         Some(if full { 0 } else { capacity })
     }
 
-    /// Whether the stream can never [send data](Self::room) again: its window is empty and the peer has closed. Ending
+    /// Whether the stream can never [send data](Self::send_capacity) again: its window is empty and the peer has closed. Ending
     /// a stream needs no window.
     pub fn is_starved(&self, id: u32) -> bool {
         self.eof_received
             && self.index_of(id).is_ok_and(|at| self.streams[at].window.min(self.window) <= 0)
     }
 
-    /// Whether the stream's window is open, but the connection had no [capacity](Self::room).
+    /// Whether the stream's window is open, but the connection had no [capacity](Self::send_capacity).
     pub fn waits_for_turn(&self, id: u32) -> bool {
         self.blocked.contains(&id) && self.index_of(id).is_ok_and(|at| self.streams[at].window > 0)
     }
 
-    /// Sends data, which must fit the [capacity](Self::room).
+    /// Sends data, which must fit the [capacity](Self::send_capacity).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let turn = self.turn;
         let Some(stream) = self.find(id).filter(|it| !it.send_closed && it.reset.is_none()) else {
