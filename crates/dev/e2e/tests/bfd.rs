@@ -232,7 +232,9 @@ fn stalled_master(ours: &Subject) -> Outcome {
     }
     let stopped = lab.now();
     signal_all(Signal::SIGSTOP)?;
-    let down = wait_for_text(2, "(path) Entering Down state", stopped);
+    // After a false alarm on a busy machine, n2 takes over only when its adverts time out.
+    let down = wait_for_text(2, "(path) Entering Down state", stopped)
+        .and_then(|_| wait_for_text(2, "Entering MASTER STATE", stopped));
     signal_all(Signal::SIGCONT)?;
     down?;
     // The first node stays MASTER if its session recovers soon; otherwise it yields and preempts later. Either way it
