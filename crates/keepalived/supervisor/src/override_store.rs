@@ -21,7 +21,7 @@ pub fn serve_role(args: [&str; 3]) -> u8 {
 pub fn serve_proxy(args: [&str; 3]) -> u8 {
     run(args, |proxy, mut node| {
         if overrides::proxies::send_initial(proxy).is_err() {
-            // `standfast status` reports a store that cannot be read.
+            // This process has no log. The proxy warns that the daemon has sent nothing.
             let _ = node.refresh_own_proxies();
         }
     })

@@ -145,7 +145,7 @@ impl SyncInterface {
 }
 
 /// Computes the requests that lead from the running to the desired daemons: stops unneeded or
-/// different ones, and starts missing ones. Matching daemons are not touched, whoever started them,
+/// different ones, and starts missing ones. Matching daemons are not touched, even if another program started them,
 /// because the kernel has only one for each role.
 #[must_use]
 pub fn plan_daemons(running: &[SyncDaemon], wanted: &[SyncDaemon]) -> Vec<Request> {

@@ -30,7 +30,7 @@ pub enum Request {
     StartDaemon(SyncDaemon),
     /// Stops the synchronisation daemon of a role; `ESRCH` when none runs.
     StopDaemon(SyncRole),
-    /// Removes all services, whoever added them (`lvs_flush`).
+    /// Removes all services, including those of other programs (`lvs_flush`).
     Flush,
 }
 
